@@ -11,8 +11,8 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image from elsewhere, such as one that
-# was pulled or loaded. It replaces only an image that compose has built for this project, on this machine.
+# Before it starts a cluster, it builds your sources, unless they are unedited and QUORATE_IMAGE names an image from
+# elsewhere, such as a pulled or loaded one. It replaces only an image that compose has built for this project here.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
@@ -84,10 +84,13 @@ is_built_here() {
   own_project=$(configured 's/^ *quorate.project: //p' | sed -n 1p)
   [[ $project == unknown || $project == "${own_project:-unknown}" ]] || return 1
 
-  # Labels travel with an image. Recent engines record a build. In the others, a loaded image has no time of
-  # its tag, a pulled one has a digest, and one that was tagged afterwards has a second name.
-  [ -n "$(inspect "$1" '{{if .Identity.Build}}built{{end}}')" ] ||
-    [ "$(inspect "$1" '{{.Metadata.LastTagTime.IsZero}} {{len .RepoDigests}} {{len .RepoTags}}')" = 'false 0 1' ]
+  # Labels travel with an image, but these records do not: the engine's of a build, and the classic builder's of a parent.
+  if [ -n "$(inspect "$1" '{{if .Identity.Build}}built{{end}}')$(inspect "$1" '{{.Parent}}')" ]; then return; fi
+
+  # BuildKit leaves neither on older engines. There a loaded image has no time of its tag, a pulled one has a
+  # digest, and one that was tagged afterwards has a second name.
+  [ "$(inspect "$1" '{{.Comment}} {{.Metadata.LastTagTime.IsZero}} {{len .RepoDigests}} {{len .RepoTags}}')" = \
+    'buildkit.dockerfile.v0 false 0 1' ]
 }
 
 # check_architecture IMAGE NAME: an emulator would spoil the measurement, and without one no node starts.
@@ -105,17 +108,28 @@ is_image_chosen() {
   [ -n "${QUORATE_IMAGE-$(grep -s "^[^#]*QUORATE_IMAGE *[=:][ \"']*[[:alnum:]$]" "$clone/.env")}" ]
 }
 
-# Without QUORATE_IMAGE, the sources are measured. If the default name may be taken by somebody else's image,
-# they are built under a name of this clone's own. An override can prevent that, by naming the image itself.
-spare_default_image() {
+# Whether the program's sources differ from those that were cloned, in more than line endings and modes.
+is_edited() {
+  local base status=0
+  base=$(git -C "$clone" merge-base HEAD '@{upstream}' 2>/dev/null) || base=HEAD
+  git -C "$clone" -c core.fileMode=false diff --quiet --ignore-cr-at-eol "$base" -- \
+    src ui clients/rust/src build.rs Cargo.lock Dockerfile 2>/dev/null || status=$?
+  # A higher status means that there is no git, or no repository.
+  [ "$status" -eq 1 ]
+}
+
+# If the sources are to be measured, but their name may be taken by somebody else's image, they get a name of
+# this clone's own. An override can prevent that, by naming the image itself.
+spare_foreign_image() {
   local name
   name=$(leader_image)
-  if is_image_chosen || ! has_image "$name" || is_built_here "$name"; then return; fi
+  if ! has_image "$name" || is_built_here "$name"; then return; fi
+  if is_image_chosen && ! is_edited; then return; fi
   if [ "$(QUORATE_IMAGE=$own_name leader_image)" != "$own_name" ]; then return; fi
 
   echo "the image $name may be from elsewhere, so your sources are built as $own_name." \
-    "To measure $name instead, set QUORATE_IMAGE=$name." \
-    "\`docker compose up\` still runs $name, until \`docker compose build leader\` replaces it"
+    "\`docker compose up\` still runs $name, until \`docker compose build leader\` replaces it." \
+    "To measure $name instead, set QUORATE_IMAGE=$name in a clone without edits"
   export QUORATE_IMAGE=$own_name
 }
 
@@ -124,7 +138,7 @@ build_image() { "$compose" build leader; }
 
 provide_image() {
   local name
-  spare_default_image
+  spare_foreign_image
   name=$(leader_image)
 
   if ! has_image "$name"; then

@@ -112,11 +112,32 @@ id_of "$own" >/dev/null || fail "there is no image $own"
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "an image with the default name was replaced"
 ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, and keeps an image from elsewhere"
 
+git -C "$teacher" init --quiet
+git -C "$teacher" add Dockerfile
+git -C "$teacher" -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false commit --quiet --message first
+cp "$teacher/Dockerfile" "$work/Dockerfile.teacher"
+sed --in-place 's/$/\r/' "$teacher/Dockerfile"
+chmod +x "$teacher/Dockerfile"
+in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured in a clone that was copied from Windows"
+grep -q "^using the image $project-class as it is" "$teacher/said" || fail "CRLF was taken for an edit: $(<"$teacher/said")"
+
+echo 'LABEL edited=yes' >>"$teacher/Dockerfile"
+in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured in an edited clone"
+cat "$teacher/said" >>"$log"
+[ "$(docker image inspect --format '{{.Config.Labels.edited}}' "$own")" = yes ] || fail "an edited clone got no build"
+[ "$(id_of "$project-class")" = "$loaded" ] || fail "an edit has replaced the image of QUORATE_IMAGE"
+cp "$work/Dockerfile.teacher" "$teacher/Dockerfile"
+ok "with QUORATE_IMAGE, quorum_latency.sh builds edited sources, and keeps that image"
+
+# Of the builders, only the classic one records on every engine that an image was built there.
+export DOCKER_BUILDKIT=0
+other_images+=("$project-baseline")
 for builder in 'env --unset COMPOSE_PROJECT_NAME docker-compose' 'docker compose'; do
   echo "built by $builder" >"$teacher/source"
   in_clone "$teacher/scripts" "$project-class" "$builder --file ../docker-compose.yml build leader" ||
     fail "$builder has not built the teacher's image"
   built=$(id_of "$project-class")
+  docker tag "$project-class" "$project-baseline"
 
   echo "edited after $builder" >"$teacher/source"
   in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured after an edit"
@@ -144,14 +165,16 @@ in_clone "$student" '' "$measure" || fail "nothing was measured with the image o
 
 other_images+=("$project-renamed")
 docker tag "$project-class" "$project-renamed"
+docker image rm --no-prune "$project-class" >/dev/null
 in_clone "$student" "$project-renamed" "$measure" || fail "nothing was measured with a loaded image under another name"
 ok "quorum_latency.sh keeps the image of another clone, also under a new name, and warns of its version"
+unset DOCKER_BUILDKIT
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 
 long_name=$project-$(printf 'x%.0s' {1..60})
 echo "services: { follower1: { container_name: $long_name } }" >"$student/long.yml"
-in_clone "$student" '' "
+in_clone "$student" "$image" "
   docker compose --file docker-compose.yml --file long.yml up --detach follower1
   source scripts/quorate.sh
   export -f quorate
