@@ -50,7 +50,7 @@ service={{index .Config.Labels "com.docker.compose.service"}}
 networks={{len .NetworkSettings.Networks}}' "$1" | awk -F = '
     { node[$1] = $2 }
     END {
-      # DNS resolves no longer name.
+      # DNS cannot resolve a name of over 63 characters.
       if (length(node["name"]) > 63) node["name"] = node["id"]
       # A certificate has the name of the service. A disconnected node has no name at all.
       host = node["networks"] == 0 ? "127.0.0.1" : node["TLS_CERT"] ? node["service"] : node["name"]
