@@ -87,6 +87,8 @@ ok "release_image.sh pushes an image that lists its architectures"
 
 # ---- as a file ------------------------------------------------------------------------------------------------
 
+# With the release's source, the build cache would return that image, and the student's would be no loaded one.
+echo second >"$teacher/source"
 in_clone "$teacher" '' "$(class_block 1)" || fail "the teacher's image was not saved"
 mv "$teacher/quorate-image.tar.gz" "$student"
 docker image rm --no-prune "$project-class" >/dev/null
