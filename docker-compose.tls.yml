@@ -8,10 +8,7 @@
 
 x-setup: &setup
   image: ${QUORATE_IMAGE:-quorate}
-  build:
-    context: .
-    # scripts/quorum_latency.sh replaces only an image of its own project. Compose 1 does not tell the name.
-    labels: { quorate.project: "${COMPOSE_PROJECT_NAME:-unknown}" }
+  build: .
   network_mode: none
   # A new volume takes the owner of /data.
   volumes: ["secrets:/data"]

@@ -9,10 +9,7 @@
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
-  build:
-    context: .
-    # scripts/quorum_latency.sh replaces only an image of its own project. Compose 1 does not tell the name.
-    labels: { quorate.project: "${COMPOSE_PROJECT_NAME:-unknown}" }
+  build: .
   networks: [quorate]
   # After a crash or a reboot of the machine, not after a stop.
   restart: unless-stopped

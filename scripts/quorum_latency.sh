@@ -11,15 +11,15 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# Before it starts a cluster, it builds your sources, unless they are unedited and QUORATE_IMAGE names an image from
-# elsewhere, such as a pulled or loaded one. It replaces only an image that compose has built for this project here.
+# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image and they have not
+# changed. It replaces only an image that it has built itself, in this clone.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
 root=$(realpath "$(dirname "$0")/..")
-compose=$root/scripts/lib/compose.sh
+compose=("$root/scripts/lib/compose.sh")
 
 folder=$root/target/quorum_latency
 if [ $# -gt 0 ] && [[ $1 != -* ]]; then
@@ -35,6 +35,8 @@ fail() {
 }
 
 bench=quorum-latency-$$
+# Not in /tmp, which Docker's snap cannot read.
+work=$(mktemp -d "$folder/tmp.XXXXXX")
 # The arguments of compose that undo a start by this script.
 undo=
 clean_up() {
@@ -42,7 +44,8 @@ clean_up() {
   docker container rm --force "$bench" >/dev/null 2>&1 || true
   # That fails for the network if the raft cluster is on it too.
   # shellcheck disable=SC2086 # arguments, one a word
-  if [ -n "$undo" ]; then "$compose" $undo >/dev/null 2>&1 || true; fi
+  if [ -n "$undo" ]; then "${compose[@]}" $undo >/dev/null 2>&1 || true; fi
+  rm -rf "$work"
 }
 trap clean_up EXIT
 trap 'exit 130' INT
@@ -51,56 +54,29 @@ trap 'exit 143' TERM
 # running SERVICE…: the containers of these services that are neither stopped nor paused.
 running() {
   local id
-  for id in $("$compose" ps --quiet "$@" 2>/dev/null); do
+  for id in $("${compose[@]}" ps --quiet "$@" 2>/dev/null); do
     docker inspect --format '{{if eq .State.Status "running" "restarting"}}{{.Id}}{{end}}' "$id"
   done
 }
 
+# ---- which image is measured ------------------------------------------------------------------------------
+
 # Where the compose file is.
 clone=$(cd "$root" >/dev/null && dirname "$(realpath "${QUORATE_COMPOSE:-docker-compose.yml}")")
-# The name for a build of this clone, if the usual one is taken.
+# Docker does not record which clone has built an image, so this script builds under a name of the clone's own.
 own_name=quorate-clone-$(cksum <<<"$clone" | cut -d ' ' -f 1)
 
-# configured SCRIPT: what that sed script finds in the resolved compose file.
-configured() { "$compose" config | sed -n "$1" | tr -d "\"'"; }
+# id_of IMAGE: prints nothing if there is no such image.
+id_of() { docker image inspect --format '{{.Id}}' "$1" 2>/dev/null || true; }
 
-leader_image() { configured '/^  leader:$/,/^  [^ ]/s/^    image: //p'; }
+is_own_build() { [[ -n $(id_of "$1") && $(id_of "$1") == "$(id_of "$own_name")" ]]; }
 
-has_image() { docker image inspect "$1" >/dev/null 2>&1; }
-
-# inspect IMAGE TEMPLATE: prints nothing if the engine lacks a field of the template.
-inspect() { docker image inspect --format "$2" "$1" 2>/dev/null || true; }
-
-# project_of IMAGE: the project for which compose has built it. Before 0.10.0, only compose's own labels tell.
-project_of() {
-  inspect "$1" '{{with .Config.Labels}}{{or (index . "quorate.project") (index . "com.docker.compose.project")
-    (and (index . "com.docker.compose.image.builder") "unknown")}}{{end}}'
-}
-
-# is_built_here IMAGE: compose has built it for this project, on this engine.
-is_built_here() {
-  local project own_project
-  project=$(project_of "$1")
-  own_project=$(configured 's/^ *quorate.project: //p' | sed -n 1p)
-  [[ $project == unknown || $project == "${own_project:-unknown}" ]] || return 1
-
-  # Labels travel with an image, but these records do not: the engine's of a build, and the classic builder's of a parent.
-  if [ -n "$(inspect "$1" '{{if .Identity.Build}}built{{end}}')$(inspect "$1" '{{.Parent}}')" ]; then return; fi
-
-  # BuildKit leaves neither on older engines. There a loaded image has no time of its tag, a pulled one has a
-  # digest, and one that was tagged afterwards has a second name.
-  [ "$(inspect "$1" '{{.Comment}} {{.Metadata.LastTagTime.IsZero}} {{len .RepoDigests}} {{len .RepoTags}}')" = \
-    'buildkit.dockerfile.v0 false 0 1' ]
-}
-
-# check_architecture IMAGE NAME: an emulator would spoil the measurement, and without one no node starts.
-check_architecture() {
-  local found wanted
-  found=$(docker image inspect --format '{{.Architecture}}' "$1")
-  wanted=$(docker version --format '{{.Server.Arch}}')
-  [ "$found" = "$wanted" ] || is_built_here "$1" ||
-    fail "the image $2 is for $found, but this machine is $wanted, so nothing was measured:" \
-      "get an image for $wanted, or build one with \`docker compose build leader\`"
+# Prints "SERVICE: IMAGE" for each service that names an image, and a third word if it has a `build`.
+service_images() {
+  "${compose[@]}" config | tr -d "\"'" | awk '
+    /^  [^ ]/ { service = $1; built = "" }
+    /^    build:/ { built = "built" }
+    /^    image: / { sub(/:latest$/, "", $2); print service, $2, built }'
 }
 
 # As in compose, even an empty variable overrides .env.
@@ -108,54 +84,95 @@ is_image_chosen() {
   [ -n "${QUORATE_IMAGE-$(grep -s "^[^#]*QUORATE_IMAGE *[=:][ \"']*[[:alnum:]$]" "$clone/.env")}" ]
 }
 
-# Whether the program's sources differ from those that were cloned, in more than line endings and modes.
-is_edited() {
-  local base status=0
-  base=$(git -C "$clone" merge-base HEAD '@{upstream}' 2>/dev/null) || base=HEAD
-  git -C "$clone" -c core.fileMode=false diff --quiet --ignore-cr-at-eol "$base" -- \
-    src ui clients/rust/src build.rs Cargo.lock Dockerfile 2>/dev/null || status=$?
-  # A higher status means that there is no git, or no repository.
-  [ "$status" -eq 1 ]
+# has_own_edits SOURCE…: they differ from what the remotes have, in more than line endings and modes.
+has_own_edits() {
+  local base
+  # That fails without git, or outside of a repository.
+  base=$(git rev-list --boundary HEAD --not --remotes | sed -n 's/^-//p' | sed -n 1p) || return 1
+  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "${base:-HEAD}" -- "$@"
 }
 
-# If the sources are to be measured, but their name may be taken by somebody else's image, they get a name of
-# this clone's own. An override can prevent that, by naming the image itself.
-spare_foreign_image() {
-  local name
-  name=$(leader_image)
-  if ! has_image "$name" || is_built_here "$name"; then return; fi
-  if is_image_chosen && ! is_edited; then return; fi
-  if [ "$(QUORATE_IMAGE=$own_name leader_image)" != "$own_name" ]; then return; fi
+# have_changed_since IMAGE SOURCE…: they have changed since the image was built or named on this engine.
+have_changed_since() {
+  local named
+  named=$(docker image inspect --format '{{.Metadata.LastTagTime.UTC.Format "2006-01-02T15:04:05.000000Z"}}' "$1")
+  touch -d "$named" "$work/named" || return 1
 
-  echo "the image $name may be from elsewhere, so your sources are built as $own_name." \
-    "\`docker compose up\` still runs $name, until \`docker compose build leader\` replaces it." \
-    "To measure $name instead, set QUORATE_IMAGE=$name in a clone without edits"
-  export QUORATE_IMAGE=$own_name
+  # If all files are newer, the whole clone is, which shows no change.
+  [[ -n $(find "${@:2}" -type f -newer "$work/named") && -n $(find "${@:2}" -type f ! -newer "$work/named") ]]
 }
 
-# Services that build one image at the same time can collide, so only the leader does.
-build_image() { "$compose" build leader; }
+# is_outdated IMAGE: the sources have changes that it probably lacks.
+is_outdated() (
+  cd "$clone"
+  # shellcheck disable=SC2046 # patterns, one a word
+  set -- "$1" Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p')
+  has_own_edits "${@:2}" || have_changed_since "$@"
+) 2>/dev/null
+
+# build_sources IMAGE: builds them as $own_name, and lets that stand in for the image in this run.
+build_sources() {
+  local name=$1
+  local last_build
+  service_images | awk -v name="$name" -v own="$own_name" '
+    BEGIN { print "services:" }
+    $2 == name { print "  " $1, "{ image:", own, "}" }' >"$work/image.yml"
+  compose+=(--file "$work/image.yml")
+
+  last_build=$(id_of "$own_name")
+  # Services that build one image at the same time can collide.
+  "${compose[@]}" build leader
+
+  if [[ -z $(id_of "$name") || $(id_of "$name") == "$last_build" ]]; then
+    docker tag "$own_name" "$name"
+  elif ! is_own_build "$name"; then
+    echo "measuring your sources as $own_name. This script has not built the image $name, and leaves it alone:" \
+      "\`docker compose up\` runs that until \`docker compose build leader\` replaces it"
+  fi
+}
+
+# check_architecture IMAGE NAME: an emulator would spoil the measurement, and without one no node starts.
+check_architecture() {
+  local found native asked_for
+  found=$(docker image inspect --format '{{.Architecture}}' "$1")
+  native=$(docker version --format '{{.Server.Arch}}')
+  if [ "$found" = "$native" ]; then return; fi
+
+  asked_for="${DOCKER_DEFAULT_PLATFORM:-} $("${compose[@]}" config | sed -n 's/^ *platform: //p')"
+  [[ $asked_for == *"$found"* ]] ||
+    fail "the image $2 is for $found, but this machine is $native, so nothing was measured:" \
+      "get an image for $native, or build one with \`docker compose build leader\`"
+}
 
 provide_image() {
   local name
-  spare_foreign_image
-  name=$(leader_image)
-
-  if ! has_image "$name"; then
-    if [[ $name != */* ]] || ! docker pull "$name"; then
-      echo "there is no image $name: building it"
-      build_image
-    fi
-  elif [ "$name" = "$own_name" ] || is_built_here "$name"; then
-    build_image
-  else
-    echo "using the image $name as it is, because it may be from elsewhere." \
-      "To measure your sources, replace it with \`docker compose build leader\`"
+  name=$(service_images | awk '$1 == "leader:" && $3 { print $2 }')
+  # An override has removed the leader's `build`, or leaves the name to compose.
+  if [ -z "$name" ]; then
+    "${compose[@]}" build leader
+    return
   fi
-  check_architecture "$name" "$name"
+
+  if is_image_chosen && ! is_own_build "$name"; then
+    if [[ $name == */* && -z $(id_of "$name") ]]; then docker pull "$name" || true; fi
+
+    if [ -z "$(id_of "$name")" ]; then
+      echo "there is no image $name: building it"
+    elif is_outdated "$name"; then
+      echo "your sources have changed: building them. To measure the image $name instead, first run" \
+        "\`docker compose up --wait --no-build\`"
+    else
+      check_architecture "$name" "$name"
+      echo "measuring the image $name as it is. To measure your sources instead, run \`QUORATE_IMAGE= $0\`"
+      return
+    fi
+  fi
+  build_sources "$name"
 }
 
-services=$("$compose" config --services)
+# ---- the measurement --------------------------------------------------------------------------------------
+
+services=$("${compose[@]}" config --services)
 grep -qx leader <<<"$services" || fail "the compose file has no leader: measure raft mode with \`quorate bench --mode raft\`"
 # By name, because the members of raft mode and the services of an override belong to the same project.
 nodes=$(grep -E '^(leader|follower.*)$' <<<"$services")
@@ -165,10 +182,10 @@ if [ -z "$(running $nodes)" ]; then
   provide_image
   if [ -z "$(running $services)" ]; then
     undo=down
-    "$compose" up --detach
+    "${compose[@]}" up --detach
   else
     undo="rm --stop --force $nodes"
-    "$compose" up --detach $nodes
+    "${compose[@]}" up --detach $nodes
   fi
 fi
 leader=$(running leader)

@@ -22,6 +22,7 @@ for directory in "$teacher" "$student"; do
   sed --in-place "s/{QUORATE_IMAGE:-quorate}/{QUORATE_IMAGE:-$project-class}/" "$directory"/docker-compose*.yml
 done
 printf 'FROM %s\nCOPY source /source\n' "$image" >"$teacher/Dockerfile"
+printf '%s\r\n' '*' '!source' '!LICENSE*' >"$teacher/.dockerignore"
 echo first >"$teacher/source"
 
 # One follower is enough, and starts sooner. Only the timed start has all five.
@@ -102,75 +103,81 @@ run scripts/lib/compose.sh down --volumes || fail "the student's cluster did not
 
 # ---- whose image it is ----------------------------------------------------------------------------------------
 
+# measures DIRECTORY IMAGE SOURCE: the script succeeds there, and all nodes ran a build of that source.
+measures() {
+  local since used holder found
+  since=$(date +%s.%N)
+  in_clone "$1" "$2" "$measure" || fail "nothing was measured instead of the source '$3'"
+  # The log of a build is how its layers are found and removed.
+  cat "$1/said" >>"$log"
+
+  used=$(docker events --since "$since" --until "$(date +%s.%N)" --filter event=stop \
+    --filter "label=com.docker.compose.project=$project" --format '{{.Actor.Attributes.image}}' | sort --unique)
+  holder=$(docker container create "$used") || fail "the nodes did not run one image: $used"
+  found=$(docker container cp "$holder:/source" - | tar --extract --to-stdout)
+  docker container rm "$holder" >/dev/null
+  [ "$found" = "$3" ] || fail "the source '$found' was measured instead of '$3': $(<"$1/said")"
+}
+
+teacher_git() { git -C "$teacher" -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false "$@"; }
+
+other_images+=("quorate-clone-$(realpath "$teacher" | cksum | cut -d ' ' -f 1)")
 loaded=$(id_of "$project-class")
-echo own >"$teacher/source"
-in_clone "$teacher" '' "$measure" || fail "nothing was measured next to an image from elsewhere"
-# The log of a build is how its layers are found and removed.
-cat "$teacher/said" >>"$log"
-own=$(sed -n 's/.*your sources are built as \([a-z0-9-]*\)\..*/\1/p' "$teacher/said")
-[ -n "$own" ] || fail "the sources were not built without QUORATE_IMAGE: $(<"$teacher/said")"
-other_images+=("$own")
-id_of "$own" >/dev/null || fail "there is no image $own"
-[ "$(id_of "$project-class")" = "$loaded" ] || fail "an image with the default name was replaced"
-ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, and keeps an image from elsewhere"
+echo unchosen >"$teacher/source"
+measures "$teacher" '' unchosen
 
-git -C "$teacher" init --quiet
-git -C "$teacher" add Dockerfile
-git -C "$teacher" -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false commit --quiet --message first
-cp "$teacher/Dockerfile" "$work/Dockerfile.teacher"
-sed --in-place 's/$/\r/' "$teacher/Dockerfile"
-chmod +x "$teacher/Dockerfile"
-in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured in a clone that was copied from Windows"
-grep -q "^using the image $project-class as it is" "$teacher/said" || fail "CRLF was taken for an edit: $(<"$teacher/said")"
+sed --in-place "s/leader: {/& image: '$project-class:latest',/" "$teacher/docker-compose.override.yml"
+echo pinned >"$teacher/source"
+measures "$teacher" '' pinned
+cp "$student/docker-compose.override.yml" "$teacher"
+ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, also if an override names the image"
 
-echo 'LABEL edited=yes' >>"$teacher/Dockerfile"
-in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured in an edited clone"
-cat "$teacher/said" >>"$log"
-[ "$(docker image inspect --format '{{.Config.Labels.edited}}' "$own")" = yes ] || fail "an edited clone got no build"
-[ "$(id_of "$project-class")" = "$loaded" ] || fail "an edit has replaced the image of QUORATE_IMAGE"
-cp "$work/Dockerfile.teacher" "$teacher/Dockerfile"
-ok "with QUORATE_IMAGE, quorum_latency.sh builds edited sources, and keeps that image"
+teacher_git init --quiet
+teacher_git add Dockerfile source
+teacher_git commit --quiet --message first
+teacher_git update-ref refs/remotes/origin/main HEAD
+sed --in-place 's/$/\r/' "$teacher/source"
+chmod +x "$teacher/source"
+# The image is named after each change, so that only git can show one.
+docker tag "$project-class" "$project-class"
+measures "$teacher" "$project-class" second
 
-# Of the builders, only the classic one records on every engine that an image was built there.
-export DOCKER_BUILDKIT=0
-other_images+=("$project-baseline")
-for builder in 'env --unset COMPOSE_PROJECT_NAME docker-compose' 'docker compose'; do
-  echo "built by $builder" >"$teacher/source"
-  in_clone "$teacher/scripts" "$project-class" "$builder --file ../docker-compose.yml build leader" ||
-    fail "$builder has not built the teacher's image"
-  built=$(id_of "$project-class")
-  docker tag "$project-class" "$project-baseline"
+echo edited >"$teacher/source"
+teacher_git checkout --quiet -b mine
+teacher_git commit --quiet --all --message edited
+docker tag "$project-class" "$project-class"
+measures "$teacher" "$project-class" edited
+[ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
+rm --recursive --force "$teacher/.git"
+ok "with QUORATE_IMAGE, quorum_latency.sh builds only what git shows as edited, and keeps the loaded image"
 
-  echo "edited after $builder" >"$teacher/source"
-  in_clone "$teacher" "$project-class" "$measure" || fail "nothing was measured after an edit"
-  cat "$teacher/said" >>"$log"
-  [ "$(id_of "$project-class")" != "$built" ] || fail "an edit after a build by $builder got no new build"
-  if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
-done
-ok "quorum_latency.sh rebuilds the image of its own clone, whichever compose has built it, from wherever"
-
-other_images+=("$project-other")
-in_clone "$teacher" "$project-other" "docker compose --project-name $project-other build leader" ||
-  fail "the image of another project was not built"
-in_clone "$student" "$project-other" "$measure" || fail "nothing was measured with the image of another project"
-
-# This image has the label of the student's own project.
-built=$(id_of "$project-class")
-docker save --output "$work/built.tar" "$project-class"
-docker image rm --no-prune "$project-class" >/dev/null
-docker load --input "$work/built.tar" >/dev/null
+other_images+=("$project-new")
+measures "$teacher" "$project-new" edited
+echo last >"$teacher/source"
+measures "$teacher" "$project-new" last
+# The student has no Dockerfile, and so measures what the name stands for.
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
-in_clone "$student" '' "$measure" || fail "nothing was measured with the image of another clone"
-[ "$(id_of "$project-class")" = "$built" ] || fail "the image of another clone was replaced"
+measures "$student" "$project-new" last
 [ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
   fail "not one warning of another version: $(<"$student/said")"
+ok "quorum_latency.sh replaces its own image, which another clone measures with a warning of its version"
 
-other_images+=("$project-renamed")
-docker tag "$project-class" "$project-renamed"
-docker image rm --no-prune "$project-class" >/dev/null
-in_clone "$student" "$project-renamed" "$measure" || fail "nothing was measured with a loaded image under another name"
-ok "quorum_latency.sh keeps the image of another clone, also under a new name, and warns of its version"
-unset DOCKER_BUILDKIT
+# Compose 1 cannot read the override, and five followers cannot recover from the data of one.
+rm "$teacher/docker-compose.override.yml"
+in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
+other_images+=("$project-own")
+for builder in docker-compose 'docker compose'; do
+  echo "built by $builder" >"$teacher/source"
+  in_clone "$teacher" "$project-own" "$builder build leader" || fail "$builder has not built the teacher's image"
+  built=$(id_of "$project-own")
+
+  echo "edited after $builder" >"$teacher/source"
+  COMPOSE=$builder measures "$teacher" "$project-own" "edited after $builder"
+  [ "$(id_of "$project-own")" = "$built" ] || fail "an image that the script has not built was replaced"
+  if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
+done
+in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
+ok "quorum_latency.sh builds sources that have changed since their image, without git and with either compose"
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 
@@ -180,7 +187,7 @@ in_clone "$student" "$image" "
   docker compose --file docker-compose.yml --file long.yml up --detach follower1
   source scripts/quorate.sh
   export -f quorate
-  until bash -c 'quorate health --json' | grep '\"node_id\": *\"follower1\"'; do [ \$SECONDS -lt 30 ]; done
+  bash -c 'quorate health --wait 30s --json' | grep '\"node_id\": *\"follower1\"'
   docker compose down --volumes" || fail "the tour's function does not reach a container with a long name"
 ok "the tour's function reaches a container whose name is too long for DNS, from a child shell"
 

@@ -65,8 +65,6 @@ fn the_example_env_lists_the_variables_of_the_compose_files() {
         compose.split("${").skip(1).filter_map(|rest| rest.split([':', '}']).next()).collect();
     // It is for one start, so it does not belong into a file.
     assert!(used.remove("RESTORE_FROM"));
-    // Compose sets it.
-    assert!(used.remove("COMPOSE_PROJECT_NAME"));
     let example = read(".env.example");
     assert!(example.lines().all(|line| line.is_empty() || line.starts_with('#')), "a copy changes a setting");
     let lines = example.lines().filter(|line| !line.starts_with("# "));
