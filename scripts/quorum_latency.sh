@@ -61,15 +61,22 @@ running() {
 
 # ---- which image is measured ------------------------------------------------------------------------------
 
+number_for() { cksum <<<"$1" | cut -d ' ' -f 1; }
+
 # Where the compose file is.
 clone=$(cd "$root" >/dev/null && dirname "$(realpath "${QUORATE_COMPOSE:-docker-compose.yml}")")
 # Docker does not record which clone has built an image, so this script builds under a name of the clone's own.
-own_name=quorate-clone-$(cksum <<<"$clone" | cut -d ' ' -f 1)
+own_name=quorate-clone-$(number_for "$clone")
 
-# id_of IMAGE: prints nothing if there is no such image.
-id_of() { docker image inspect --format '{{.Id}}' "$1" 2>/dev/null || true; }
+# inspect IMAGE TEMPLATE: prints nothing if there is no such image.
+inspect() { docker image inspect --format "$2" "$1" 2>/dev/null || true; }
 
-is_own_build() { [[ -n $(id_of "$1") && $(id_of "$1") == "$(id_of "$own_name")" ]]; }
+id_of() { inspect "$1" '{{.Id}}'; }
+
+# receipt_for NAME: the tag that records to which build this script has last given that name.
+receipt_for() { echo "$own_name:$(number_for "$1")"; }
+
+is_own_build() { [[ -n $(id_of "$1") && $(id_of "$1") == "$(id_of "$(receipt_for "$1")")" ]]; }
 
 # Prints "SERVICE: IMAGE" for each service that names an image, and a third word if it has a `build`.
 service_images() {
@@ -79,55 +86,71 @@ service_images() {
     /^    image: / { sub(/:latest$/, "", $2); print service, $2, built }'
 }
 
-# As in compose, even an empty variable overrides .env.
+# As in compose, the last line of .env counts, and even an empty variable overrides it.
 is_image_chosen() {
-  [ -n "${QUORATE_IMAGE-$(grep -s "^[^#]*QUORATE_IMAGE *[=:][ \"']*[[:alnum:]$]" "$clone/.env")}" ]
+  local in_file
+  in_file=$(grep -s '^[^#]*QUORATE_IMAGE *[=:]' "$clone/.env" | tail -n 1 | grep "IMAGE *[=:][ \"']*[[:alnum:]$]")
+  [ -n "${QUORATE_IMAGE-$in_file}" ]
 }
 
-# has_own_edits SOURCE…: they differ from what the remotes have, in more than line endings and modes.
+# has_own_edits TIME SOURCE…: git shows edits that are not committed, or were committed in this clone since then.
 has_own_edits() {
-  local base
-  # That fails without git, or outside of a repository.
-  base=$(git rev-list --boundary HEAD --not --remotes | sed -n 's/^-//p' | sed -n 1p) || return 1
-  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "${base:-HEAD}" -- "$@"
+  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol HEAD -- "${@:2}" ||
+    [ -n "$(git log --walk-reflogs -E --grep-reflog='^commit( \(amend\))?:' --since="$1" --oneline -- "${@:2}")" ]
 }
 
-# have_changed_since IMAGE SOURCE…: they have changed since the image was built or named on this engine.
-have_changed_since() {
-  local named
-  named=$(docker image inspect --format '{{.Metadata.LastTagTime.UTC.Format "2006-01-02T15:04:05.000000Z"}}' "$1")
-  touch -d "$named" "$work/named" || return 1
+# were_modified TIME SOURCE…: one was written after that time, and not just because all of them were copied here.
+were_modified() {
+  local files newest oldest
+  touch -d "$1" "$work/time"
+  files=$(find "${@:2}" -type f -exec ls -t {} +)
+  newest=$(head -n 1 <<<"$files")
+  oldest=$(tail -n 1 <<<"$files")
 
-  # If all files are newer, the whole clone is, which shows no change.
-  [[ -n $(find "${@:2}" -type f -newer "$work/named") && -n $(find "${@:2}" -type f ! -newer "$work/named") ]]
+  [ "$newest" -nt "$work/time" ] || return 1
+  [ "$oldest" -ot "$work/time" ] || (($(date -r "$newest" +%s) > $(date -r "$oldest" +%s) + 60))
 }
 
-# is_outdated IMAGE: the sources have changes that it probably lacks.
+# is_outdated IMAGE: the sources have changes that it lacks.
 is_outdated() (
+  created=$(inspect "$1" '{{.Created}}')
+  # Empty for an image that was only pulled or loaded, unless containerd stores it.
+  named=$(inspect "$1" '{{with .Metadata.LastTagTime}}{{if not .IsZero}}{{.UTC.Format "2006-01-02T15:04:05.000Z"}}{{end}}{{end}}')
+
   cd "$clone"
   # shellcheck disable=SC2046 # patterns, one a word
-  set -- "$1" Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p')
-  has_own_edits "${@:2}" || have_changed_since "$@"
+  set -- Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p')
+  if git ls-files --error-unmatch Dockerfile >/dev/null; then
+    # File times would also count the `git pull` that has brought the sources of a loaded image.
+    has_own_edits "$created" "$@" || { [ -n "$named" ] && were_modified "$named" "$@"; }
+  else
+    were_modified "${named:-$created}" "$@"
+  fi
 ) 2>/dev/null
 
 # build_sources IMAGE: builds them as $own_name, and lets that stand in for the image in this run.
 build_sources() {
-  local name=$1
-  local last_build
-  service_images | awk -v name="$name" -v own="$own_name" '
+  service_images | awk -v name="$1" -v own="$own_name" '
     BEGIN { print "services:" }
     $2 == name { print "  " $1, "{ image:", own, "}" }' >"$work/image.yml"
   compose+=(--file "$work/image.yml")
 
-  last_build=$(id_of "$own_name")
   # Services that build one image at the same time can collide.
   "${compose[@]}" build leader
+  echo "measuring your sources, built as $own_name"
+}
 
-  if [[ -z $(id_of "$name") || $(id_of "$name") == "$last_build" ]]; then
-    docker tag "$own_name" "$name"
-  elif ! is_own_build "$name"; then
-    echo "measuring your sources as $own_name. This script has not built the image $name, and leaves it alone:" \
-      "\`docker compose up\` runs that until \`docker compose build leader\` replaces it"
+# name_build NAME: lets `docker compose up` run the build too, unless that takes another image's place. A name
+# in a registry stays free, because compose would not pull it any more.
+name_build() {
+  local current
+  current=$(id_of "$1")
+  if [[ -z $current && $1 != */* ]] || is_own_build "$1"; then
+    docker tag "$own_name" "$1"
+    docker tag "$own_name" "$(receipt_for "$1")"
+  elif [[ -n $current && $current != "$(id_of "$own_name")" ]]; then
+    echo "this script has not built the image $1, and leaves it alone: \`docker compose up\` runs that until" \
+      "\`docker compose build leader\` replaces it"
   fi
 }
 
@@ -157,7 +180,7 @@ provide_image() {
     if [[ $name == */* && -z $(id_of "$name") ]]; then docker pull "$name" || true; fi
 
     if [ -z "$(id_of "$name")" ]; then
-      echo "there is no image $name: building it"
+      echo "there is no image $name: building your sources"
     elif is_outdated "$name"; then
       echo "your sources have changed: building them. To measure the image $name instead, first run" \
         "\`docker compose up --wait --no-build\`"
@@ -168,6 +191,7 @@ provide_image() {
     fi
   fi
   build_sources "$name"
+  name_build "$name"
 }
 
 # ---- the measurement --------------------------------------------------------------------------------------

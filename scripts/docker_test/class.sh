@@ -119,9 +119,15 @@ measures() {
   [ "$found" = "$3" ] || fail "the source '$found' was measured instead of '$3': $(<"$1/said")"
 }
 
-teacher_git() { git -C "$teacher" -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false "$@"; }
+# in_git COMMANDS: runs them in the teacher's clone, with a name to commit under.
+in_git() {
+  in_clone "$teacher" '' "
+    git() { command git -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false \"\$@\"; }
+    $1" || fail "git has failed: $1"
+}
 
-other_images+=("quorate-clone-$(realpath "$teacher" | cksum | cut -d ' ' -f 1)")
+own_name=quorate-clone-$(realpath "$teacher" | cksum | cut -d ' ' -f 1)
+other_images+=("$own_name")
 loaded=$(id_of "$project-class")
 echo unchosen >"$teacher/source"
 measures "$teacher" '' unchosen
@@ -132,30 +138,35 @@ measures "$teacher" '' pinned
 cp "$student/docker-compose.override.yml" "$teacher"
 ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, also if an override names the image"
 
-teacher_git init --quiet
-teacher_git add Dockerfile source
-teacher_git commit --quiet --message first
-teacher_git update-ref refs/remotes/origin/main HEAD
-sed --in-place 's/$/\r/' "$teacher/source"
-chmod +x "$teacher/source"
-# The image is named after each change, so that only git can show one.
-docker tag "$project-class" "$project-class"
+measures "$teacher" "$project-class" pinned
+# Like a copy that was made after the image.
+touch "$teacher"/{Dockerfile,source}
+measures "$teacher" "$project-class" second
+in_git "git init && git add Dockerfile source && git commit --message first && sed -i 's/\$/\r/' source && chmod +x source"
+# CRLF and modes are no edits. Only containerd notes the time of a load, which has to follow that change.
+if [[ $(docker info --format '{{.DriverStatus}}') == *containerd* ]]; then docker tag "$project-class" "$project-class"; fi
 measures "$teacher" "$project-class" second
 
 echo edited >"$teacher/source"
-teacher_git checkout --quiet -b mine
-teacher_git commit --quiet --all --message edited
-docker tag "$project-class" "$project-class"
+measures "$teacher" "$project-class" edited
+in_git 'git commit --all --message edited && git update-ref refs/remotes/origin/main HEAD'
 measures "$teacher" "$project-class" edited
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
 rm --recursive --force "$teacher/.git"
-ok "with QUORATE_IMAGE, quorum_latency.sh builds only what git shows as edited, and keeps the loaded image"
+ok "with QUORATE_IMAGE, quorum_latency.sh builds edits, with or without git, and keeps the loaded image"
 
-other_images+=("$project-new")
+measures "$teacher" "$repository:absent" edited
+if id_of "$repository:absent" &>/dev/null; then fail "a build hides an image that could not be pulled"; fi
+ok "quorum_latency.sh builds the sources if a pull fails, and leaves the name free"
+
+other_images+=("$project-new" "$own_name:$(cksum <<<"$project-new" | cut -d ' ' -f 1)" "$project-baseline")
 measures "$teacher" "$project-new" edited
+docker tag "$project-new" "$project-baseline"
 echo last >"$teacher/source"
+measures "$teacher" "$project-baseline" last
+[ "$(id_of "$project-baseline")" = "$(id_of "$project-new")" ] || fail "a second name of a build was moved"
 measures "$teacher" "$project-new" last
-# The student has no Dockerfile, and so measures what the name stands for.
+# The student has no sources, and so measures what the name stands for.
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
 measures "$student" "$project-new" last
 [ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
@@ -165,6 +176,7 @@ ok "quorum_latency.sh replaces its own image, which another clone measures with 
 # Compose 1 cannot read the override, and five followers cannot recover from the data of one.
 rm "$teacher/docker-compose.override.yml"
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
+in_git 'git init && git add Dockerfile && git commit --message first'
 other_images+=("$project-own")
 for builder in docker-compose 'docker compose'; do
   echo "built by $builder" >"$teacher/source"
@@ -177,7 +189,7 @@ for builder in docker-compose 'docker compose'; do
   if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
 done
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-ok "quorum_latency.sh builds sources that have changed since their image, without git and with either compose"
+ok "quorum_latency.sh builds sources that have changed since compose built them, even if git shows no edit"
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 
