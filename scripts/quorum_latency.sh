@@ -93,17 +93,25 @@ is_image_chosen() {
   [ -n "${QUORATE_IMAGE-$in_file}" ]
 }
 
-# has_own_edits TIME SOURCE…: git shows edits that are not committed, or were committed in this clone since then.
-has_own_edits() {
-  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol HEAD -- "${@:2}" ||
-    [ -n "$(git log --walk-reflogs -E --grep-reflog='^commit( \(amend\))?:' --since="$1" --oneline -- "${@:2}")" ]
+# differ_from COMMIT SOURCE…: in more than line endings and modes.
+differ_from() { ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "$1" -- "${@:2}"; }
+
+# were_edited TIME SOURCE…: git shows edits that are not pushed, or that came after both the cloning and that time.
+were_edited() {
+  local pushed cloned earlier
+  pushed=$(git rev-list --boundary HEAD --not --remotes | sed -n 's/^-//p' | sed -n 1p)
+  if differ_from "${pushed:-HEAD}" "${@:2}"; then return; fi
+
+  cloned=$(git rev-list --walk-reflogs HEAD | tail -n 1)
+  earlier=$(git rev-list --max-count=1 --before="$1" HEAD)
+  differ_from "${cloned:-HEAD}" "${@:2}" && differ_from "${earlier:-$cloned}" "${@:2}"
 }
 
 # were_modified TIME SOURCE…: one was written after that time, and not just because all of them were copied here.
 were_modified() {
   local files newest oldest
   touch -d "$1" "$work/time"
-  files=$(find "${@:2}" -type f -exec ls -t {} +)
+  files=$(find "${@:2}" -type f ! -name '.*' -exec ls -t {} +)
   newest=$(head -n 1 <<<"$files")
   oldest=$(tail -n 1 <<<"$files")
 
@@ -122,7 +130,7 @@ is_outdated() (
   set -- Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p')
   if git ls-files --error-unmatch Dockerfile >/dev/null; then
     # File times would also count the `git pull` that has brought the sources of a loaded image.
-    has_own_edits "$created" "$@" || { [ -n "$named" ] && were_modified "$named" "$@"; }
+    were_edited "$created" "$@" || { [ -n "$named" ] && were_modified "$named" "$@"; }
   else
     were_modified "${named:-$created}" "$@"
   fi

@@ -126,6 +126,17 @@ in_git() {
     $1" || fail "git has failed: $1"
 }
 
+# Only containerd notes the time of a load. There, it has to follow the changes that the image is meant to have.
+name_after_changes() {
+  if [[ $(docker info --format '{{.DriverStatus}}') == *containerd* ]]; then docker tag "$project-class"{,}; fi
+}
+
+# edit_later TEXT: the clock for files lags by milliseconds, so an edit could seem older than the tag before it.
+edit_later() {
+  echo "$1" >"$teacher/source"
+  touch --date '1 second' "$teacher/source"
+}
+
 own_name=quorate-clone-$(realpath "$teacher" | cksum | cut -d ' ' -f 1)
 other_images+=("$own_name")
 loaded=$(id_of "$project-class")
@@ -142,14 +153,21 @@ measures "$teacher" "$project-class" pinned
 # Like a copy that was made after the image.
 touch "$teacher"/{Dockerfile,source}
 measures "$teacher" "$project-class" second
+# CRLF and modes are no edits.
 in_git "git init && git add Dockerfile source && git commit --message first && sed -i 's/\$/\r/' source && chmod +x source"
-# CRLF and modes are no edits. Only containerd notes the time of a load, which has to follow that change.
-if [[ $(docker info --format '{{.DriverStatus}}') == *containerd* ]]; then docker tag "$project-class" "$project-class"; fi
+name_after_changes
 measures "$teacher" "$project-class" second
 
 echo edited >"$teacher/source"
 measures "$teacher" "$project-class" edited
 in_git 'git commit --all --message edited && git update-ref refs/remotes/origin/main HEAD'
+measures "$teacher" "$project-class" edited
+# Each is older than the image: first the teacher's commit, pulled late, then one that is not pushed.
+older_commit='GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message older'
+in_git "echo pulled >source && $older_commit && git update-ref refs/remotes/origin/main HEAD"
+name_after_changes
+measures "$teacher" "$project-class" second
+in_git "echo edited >source && $older_commit"
 measures "$teacher" "$project-class" edited
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
 rm --recursive --force "$teacher/.git"
@@ -162,7 +180,7 @@ ok "quorum_latency.sh builds the sources if a pull fails, and leaves the name fr
 other_images+=("$project-new" "$own_name:$(cksum <<<"$project-new" | cut -d ' ' -f 1)" "$project-baseline")
 measures "$teacher" "$project-new" edited
 docker tag "$project-new" "$project-baseline"
-echo last >"$teacher/source"
+edit_later last
 measures "$teacher" "$project-baseline" last
 [ "$(id_of "$project-baseline")" = "$(id_of "$project-new")" ] || fail "a second name of a build was moved"
 measures "$teacher" "$project-new" last
@@ -183,7 +201,7 @@ for builder in docker-compose 'docker compose'; do
   in_clone "$teacher" "$project-own" "$builder build leader" || fail "$builder has not built the teacher's image"
   built=$(id_of "$project-own")
 
-  echo "edited after $builder" >"$teacher/source"
+  edit_later "edited after $builder"
   COMPOSE=$builder measures "$teacher" "$project-own" "edited after $builder"
   [ "$(id_of "$project-own")" = "$built" ] || fail "an image that the script has not built was replaced"
   if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
