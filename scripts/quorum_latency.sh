@@ -11,8 +11,8 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image and they have not
-# changed. It replaces only an image that it has built itself, in this clone.
+# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image and it finds no
+# edits (docs/compose.md). It replaces only an image that it has built itself, in this clone.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
@@ -98,12 +98,14 @@ differ_from() { ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "$1
 
 # were_edited TIME SOURCE…: git shows edits that are not pushed, or that came after both the cloning and that time.
 were_edited() {
-  local pushed cloned earlier
-  pushed=$(git rev-list --boundary HEAD --not --remotes | sed -n 's/^-//p' | sed -n 1p)
-  if differ_from "${pushed:-HEAD}" "${@:2}"; then return; fi
-
+  local cloned pushed earlier
   cloned=$(git rev-list --walk-reflogs HEAD | tail -n 1)
-  earlier=$(git rev-list --max-count=1 --before="$1" HEAD)
+  # A new branch has no upstream, and a shallow clone of a tag no remote branch at all.
+  # shellcheck disable=SC2046 # ids, one a word
+  pushed=$(git merge-base HEAD '@{upstream}' || git merge-base HEAD $(git rev-parse --remotes) || echo "${cloned:-HEAD}")
+  if differ_from "$pushed" "${@:2}"; then return; fi
+
+  earlier=$(git rev-list --max-count=1 --before="$1" "$pushed")
   differ_from "${cloned:-HEAD}" "${@:2}" && differ_from "${earlier:-$cloned}" "${@:2}"
 }
 
