@@ -108,8 +108,10 @@ measures() {
   local since used holder found
   since=$(date +%s.%N)
   in_clone "$1" "$2" "$measure" || fail "nothing was measured instead of the source '$3'"
-  # The log of a build is how its layers are found and removed.
+  # The log of a build is how its layers and tags are found and removed.
   cat "$1/said" >>"$log"
+  mapfile -t -O "${#other_images[@]}" other_images < <(sed -n 's/^measuring your sources, built as //p' "$1/said" |
+    xargs --no-run-if-empty docker image ls --format '{{.Repository}}:{{.Tag}}')
 
   used=$(docker events --since "$since" --until "$(date +%s.%N)" --filter event=stop \
     --filter "label=com.docker.compose.project=$project" --format '{{.Actor.Attributes.image}}' | sort --unique)
@@ -137,8 +139,6 @@ edit_later() {
   touch --date '1 second' "$teacher/source"
 }
 
-own_name=quorate-clone-$(realpath "$teacher" | cksum | cut -d ' ' -f 1)
-other_images+=("$own_name")
 loaded=$(id_of "$project-class")
 echo unchosen >"$teacher/source"
 measures "$teacher" '' unchosen
@@ -158,16 +158,19 @@ in_git "git init && git add Dockerfile source && git commit --message first && s
 name_after_changes
 measures "$teacher" "$project-class" second
 
-echo edited >"$teacher/source"
-measures "$teacher" "$project-class" edited
-in_git 'git commit --all --message edited && git update-ref refs/remotes/origin/main HEAD'
-measures "$teacher" "$project-class" edited
-# Each is older than the image: first the teacher's commit, pulled late, then one that is not pushed.
-older_commit='GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message older'
-in_git "echo pulled >source && $older_commit && git update-ref refs/remotes/origin/main HEAD"
+in_git "git reset --hard && git clone . ../other && git remote add origin ../other && git branch --move main
+  (cd ../other && echo pulled >source && git commit --all --message pulled && git branch --move main)
+  git pull origin main"
 name_after_changes
 measures "$teacher" "$project-class" second
-in_git "echo edited >source && $older_commit"
+ok "with QUORATE_IMAGE, quorum_latency.sh measures a loaded image in a new copy, and after a pull"
+
+echo edited >"$teacher/source"
+measures "$teacher" "$project-class" edited
+in_git 'GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message "older than the image" && git push origin main:pushed'
+name_after_changes
+measures "$teacher" "$project-class" edited
+in_git 'git push origin :pushed && git reflog expire --expire=all --all'
 measures "$teacher" "$project-class" edited
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
 rm --recursive --force "$teacher/.git"
@@ -177,19 +180,32 @@ measures "$teacher" "$repository:absent" edited
 if id_of "$repository:absent" &>/dev/null; then fail "a build hides an image that could not be pulled"; fi
 ok "quorum_latency.sh builds the sources if a pull fails, and leaves the name free"
 
-other_images+=("$project-new" "$own_name:$(cksum <<<"$project-new" | cut -d ' ' -f 1)" "$project-baseline")
+other_images+=("$project-new" "$project-baseline")
 measures "$teacher" "$project-new" edited
 docker tag "$project-new" "$project-baseline"
 edit_later last
 measures "$teacher" "$project-baseline" last
 [ "$(id_of "$project-baseline")" = "$(id_of "$project-new")" ] || fail "a second name of a build was moved"
 measures "$teacher" "$project-new" last
-# The student has no sources, and so measures what the name stands for.
+[ "$(id_of "$project-baseline")" != "$(id_of "$project-new")" ] || fail "the script's own image was not replaced"
+ok "quorum_latency.sh replaces its own image"
+
+# Older than the image, so that no file time gives the difference away.
+copy=$work/copy/quorate
+mkdir "$work/copy"
+cp --recursive "$teacher" "$copy"
+echo copied >"$copy/source"
+touch --date 2020-01-01 "$copy"/{Dockerfile,source}
+built=$(id_of "$project-new")
+measures "$copy" "$project-new" copied
+[ "$(id_of "$project-new")" = "$built" ] || fail "the image of another clone was replaced"
+ok "quorum_latency.sh neither measures nor replaces what it has built in another clone"
+
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
-measures "$student" "$project-new" last
+measures "$student" "$project-class" second
 [ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
   fail "not one warning of another version: $(<"$student/said")"
-ok "quorum_latency.sh replaces its own image, which another clone measures with a warning of its version"
+ok "quorum_latency.sh warns of an image of another version"
 
 # Compose 1 cannot read the override, and five followers cannot recover from the data of one.
 rm "$teacher/docker-compose.override.yml"
@@ -207,7 +223,12 @@ for builder in docker-compose 'docker compose'; do
   if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
 done
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-ok "quorum_latency.sh builds sources that have changed since compose built them, even if git shows no edit"
+# Like a clone that was made after the build.
+echo cloned >"$copy/source"
+touch "$copy"/{Dockerfile,source}
+measures "$copy" "$project-own" cloned
+in_clone "$copy" '' 'docker compose down --volumes' || fail "the copy's volumes were not removed"
+ok "quorum_latency.sh builds sources that are newer than compose's build, even if git shows no edit"
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 
