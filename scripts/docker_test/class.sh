@@ -121,10 +121,10 @@ measures() {
   [ "$found" = "$3" ] || fail "the source '$found' was measured instead of '$3': $(<"$1/said")"
 }
 
-# in_git COMMANDS: runs them in the teacher's clone, with a name to commit under.
+# in_git COMMANDS: runs them in the teacher's clone, and commits under another address than that of its user.
 in_git() {
   in_clone "$teacher" '' "
-    git() { command git -c user.name=test -c user.email=test@example.org -c commit.gpgSign=false \"\$@\"; }
+    git() { command git -c user.name=test -c user.email=other@example.org -c commit.gpgSign=false \"\$@\"; }
     $1" || fail "git has failed: $1"
 }
 
@@ -153,24 +153,36 @@ measures "$teacher" "$project-class" pinned
 # Like a copy that was made after the image.
 touch "$teacher"/{Dockerfile,source}
 measures "$teacher" "$project-class" second
-# CRLF and modes are no edits.
-in_git "git init && git add Dockerfile source && git commit --message first && sed -i 's/\$/\r/' source && chmod +x source"
-name_after_changes
+in_git 'git init --initial-branch main && git commit --allow-empty --message course
+  git add Dockerfile source && git commit --message import'
 measures "$teacher" "$project-class" second
 
-in_git "git reset --hard && git clone . ../other && git remote add origin ../other && git branch --move main
-  (cd ../other && echo pulled >source && git commit --all --message pulled && git branch --move main)
-  git pull origin main"
+# From here on, the teacher's directory is a clone of another. CRLF and modes are no edits.
+in_git 'git clone . ../origin && git clone ../origin ../fresh && rm --recursive --force .git && mv ../fresh/.git .
+  git config user.email me@example.org
+  (cd ../origin && echo pulled >source && git commit --all --message pulled)
+  git pull ../origin main
+  sed --in-place "s/$/\r/" source && chmod +x source'
 name_after_changes
 measures "$teacher" "$project-class" second
-ok "with QUORATE_IMAGE, quorum_latency.sh measures a loaded image in a new copy, and after a pull"
+ok "with QUORATE_IMAGE, quorum_latency.sh measures a loaded image in a new copy, after an import into git, and after a pull"
 
-echo edited >"$teacher/source"
-measures "$teacher" "$project-class" edited
-in_git 'GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message "older than the image" && git push origin main:pushed'
+in_git 'git reset --hard
+  (cd ../origin && echo elsewhere >source && git commit --all --message elsewhere --author "Me <me@example.org>")
+  git pull'
 name_after_changes
-measures "$teacher" "$project-class" edited
-in_git 'git push origin :pushed && git reflog expire --expire=all --all'
+measures "$teacher" "$project-class" elsewhere
+
+in_git 'git reset --hard HEAD^ && echo uncommitted >source'
+measures "$teacher" "$project-class" uncommitted
+in_git 'echo pushed >source && GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message "older than the image"
+  git push origin main:pushed'
+name_after_changes
+measures "$teacher" "$project-class" pushed
+
+touch --date 2020-01-01 "$teacher/Dockerfile"
+edit_later edited
+in_git 'rm --recursive --force .git && git init && git add Dockerfile source && git commit --message "import with an edit"'
 measures "$teacher" "$project-class" edited
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
 rm --recursive --force "$teacher/.git"
@@ -223,12 +235,9 @@ for builder in docker-compose 'docker compose'; do
   if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
 done
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-# Like a clone that was made after the build.
-echo cloned >"$copy/source"
-touch "$copy"/{Dockerfile,source}
-measures "$copy" "$project-own" cloned
+measures "$copy" "$project-own" copied
 in_clone "$copy" '' 'docker compose down --volumes' || fail "the copy's volumes were not removed"
-ok "quorum_latency.sh builds sources that are newer than compose's build, even if git shows no edit"
+ok "quorum_latency.sh builds the sources in place of what compose has built here, even if git shows no edit"
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 

@@ -17,49 +17,51 @@ id_of() { inspect "$1" '{{.Id}}'; }
 
 # ---- whether the sources have changed -----------------------------------------------------------------------
 
-# The commits that no remote has, and those that the reflog shows were made here, except the first after `git init`.
+# own_commits TIME: those that were made in this repository, and those that its user has made anywhere since then.
 own_commits() {
-  local made='commit( \((amend|merge|cherry-pick)\))?|cherry-pick|revert|am|[^:]*\((pick|reword|squash|fixup|continue)\)'
-  if [ -n "$(git rev-parse --remotes)" ]; then git rev-list HEAD --not --remotes --tags; fi
+  local made='commit[^:]*|cherry-pick|revert|am|[^:]*\((pick|reword|squash|fixup|continue)\)'
   git log --walk-reflogs --all --format='%H %gs' | sed -En "s/^([^ ]*) ($made):.*/\1/p"
+  git rev-list --fixed-strings --author="<$(git config user.email)>" --since="$1" HEAD
 }
 
-# were_edited SOURCE…: in this repository, and in more than line endings and modes. What a pull brings is no edit.
+# were_edited IMPORT OWN_COMMITS SOURCE…: after the commit IMPORT, and in more than line endings and modes.
 were_edited() {
   local first
-  first=$(git rev-list --topo-order HEAD -- "$@" | grep -xFf <(own_commits) | tail -n 1)
-  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "${first:-HEAD}${first:+^}" -- "$@"
+  first=$(git rev-list --topo-order "$1..HEAD" -- "${@:3}" | grep -xFf <(echo "$2") | tail -n 1)
+  ! git -c core.fileMode=false diff --quiet --ignore-cr-at-eol "${first:-HEAD}${first:+^}" -- "${@:3}"
 }
 
-# were_written_since IMAGE NAMED SOURCE…: after the time at which the image was named here, or else built.
-were_written_since() {
+# were_modified TIME SOURCE…: one was written after that time, and not just because all of them were copied here.
+were_modified() {
   local files newest oldest
-  touch -d "${2:-$(inspect "$1" '{{.Created}}')}" "$work/time"
-  files=$(find "${@:3}" -type f ! -name '.*' -exec ls -t {} +)
+  touch -d "$1" "$work/time"
+  files=$(find "${@:2}" -type f ! -name '.*' -exec ls -t {} +)
   newest=$(head -n 1 <<<"$files")
   oldest=$(tail -n 1 <<<"$files")
-  [ "$newest" -nt "$work/time" ] || return 1
 
-  # A new clone or copy writes all files at once. That outdates only what compose has built on this machine.
-  if [[ -n $2 && $(inspect "$1" '{{.Config.Labels}}') == *com.docker.compose.* ]]; then return 0; fi
+  [ "$newest" -nt "$work/time" ] || return 1
   [ "$oldest" -ot "$work/time" ] || (($(date -r "$newest" +%s) > $(date -r "$oldest" +%s) + 60))
 }
 
 # is_outdated IMAGE: the sources have changes that it may lack.
 is_outdated() (
+  created=$(inspect "$1" '{{.Created}}')
   # Empty for an image that was only pulled or loaded, unless containerd stores it.
   named=$(inspect "$1" '{{with .Metadata.LastTagTime}}{{if not .IsZero}}{{.UTC.Format "2006-01-02T15:04:05.000Z"}}{{end}}{{end}}')
 
   cd "$clone" || return
   # shellcheck disable=SC2207 # patterns, one a word
   sources=(Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p'))
+  # The commit that has brought the sources into git.
+  import=$(git log --diff-filter=A --format=%H -- Dockerfile | tail -n 1)
 
-  if git ls-files --error-unmatch Dockerfile >/dev/null; then
-    if were_edited "${sources[@]}"; then return 0; fi
-    # File times would also count a `git pull`, after which a loaded image is still the one to measure.
-    [ -n "$named" ] || return 1
+  if [ -n "$import" ]; then
+    own=$(own_commits "$created")
+    if were_edited "$import" "$own" "${sources[@]}"; then return 0; fi
+    # File times would count a `git pull` as an edit. But git knows nothing of edits before the user's own import.
+    [[ -n $named || $own == *"$import"* ]] || return 1
   fi
-  were_written_since "$1" "$named" "${sources[@]}"
+  were_modified "${named:-$created}" "${sources[@]}"
 ) 2>/dev/null
 
 # ---- an image that somebody else has built ------------------------------------------------------------------
@@ -71,16 +73,28 @@ is_image_chosen() {
   [ -n "${QUORATE_IMAGE-$in_file}" ]
 }
 
+# is_local_build IMAGE: this script or compose has built it on this engine, from whichever clone.
+is_local_build() {
+  local marks
+  marks=$(inspect "$1" '{{.RepoTags}} {{.Config.Labels}}')
+  if [[ $marks == *quorate-clone-* ]]; then return 0; fi
+  [[ $marks == *com.docker.compose.* ]] || return 1
+
+  # Labels travel with an image, but the classic builder's record of a parent does not, nor a new engine's of a build.
+  if [ -n "$(inspect "$1" '{{.Parent}}')$(inspect "$1" '{{if .Identity.Build}}built{{end}}')" ]; then return 0; fi
+  # Without either, a loaded image has no time of its tag, a pulled one a digest, and a renamed one a second name.
+  [ "$(inspect "$1" '{{.Comment}} {{.Metadata.LastTagTime.IsZero}} {{len .RepoDigests}} {{len .RepoTags}}')" = \
+    'buildkit.dockerfile.v0 false 0 1' ]
+}
+
 # accept_image NAME: says whether that image is measured as it is, and fails if the sources have to be built.
 accept_image() {
-  local tags
   if [[ $1 == */* && -z $(id_of "$1") ]]; then docker pull "$1"; fi
-  tags=$(inspect "$1" '{{.RepoTags}}')
 
-  if [ -z "$tags" ]; then
+  if [ -z "$(id_of "$1")" ]; then
     echo "there is no image $1: building your sources"
-  elif [[ $tags == *quorate-clone-* ]]; then
-    echo "this script has built the image $1 on this machine: building your sources"
+  elif is_local_build "$1"; then
+    echo "the image $1 was built from a clone on this machine: building your sources"
   elif is_outdated "$1"; then
     echo "your sources have changed: building them. To measure the image $1 instead, first run" \
       "\`docker compose up --wait --no-build\`"
@@ -131,7 +145,7 @@ name_build() {
     docker tag "$own_name" "$1"
     docker tag "$own_name" "$receipt"
   elif [[ -n $current && $current != "$(id_of "$own_name")" ]]; then
-    echo "this script has not built the image $1 in this clone, and leaves it alone: \`docker compose up\` runs that" \
+    echo "this script has no record of building the image $1 here, and leaves it alone: \`docker compose up\` runs that" \
       "until \`docker compose build leader\` replaces it"
   fi
 }
