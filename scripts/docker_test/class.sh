@@ -181,8 +181,10 @@ name_after_changes
 measures "$teacher" "$project-class" pushed
 
 touch --date 2020-01-01 "$teacher/Dockerfile"
-edit_later edited
+echo edited >"$teacher/source"
 in_git 'rm --recursive --force .git && git init && git add Dockerfile source && git commit --message "import with an edit"'
+# A later name does not make the image any newer.
+docker tag "$project-class"{,}
 measures "$teacher" "$project-class" edited
 [ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
 rm --recursive --force "$teacher/.git"

@@ -54,14 +54,14 @@ is_outdated() (
   sources=(Dockerfile $(tr -d '\r' <.dockerignore | sed -n 's/^!//p'))
   # The commit that has brought the sources into git.
   import=$(git log --diff-filter=A --format=%H -- Dockerfile | tail -n 1)
+  own=$(own_commits "$created")
+  if [ -n "$import" ] && were_edited "$import" "$own" "${sources[@]}"; then return 0; fi
 
-  if [ -n "$import" ]; then
-    own=$(own_commits "$created")
-    if were_edited "$import" "$own" "${sources[@]}"; then return 0; fi
-    # File times would count a `git pull` as an edit. But git knows nothing of edits before the user's own import.
-    [[ -n $named || $own == *"$import"* ]] || return 1
-  fi
-  were_modified "${named:-$created}" "${sources[@]}"
+  # Git knows nothing of edits before the user's own import.
+  if [[ -z $import || $own == *"$import"* ]] && were_modified "$created" "${sources[@]}"; then return 0; fi
+
+  # Not for an image that was only loaded, because file times count a `git pull` too.
+  [ -n "$named" ] && were_modified "$named" "${sources[@]}"
 ) 2>/dev/null
 
 # ---- an image that somebody else has built ------------------------------------------------------------------
@@ -96,8 +96,8 @@ accept_image() {
   elif is_local_build "$1"; then
     echo "the image $1 was built from a clone on this machine: building your sources"
   elif is_outdated "$1"; then
-    echo "your sources have changed: building them. To measure the image $1 instead, first run" \
-      "\`docker compose up --wait --no-build\`"
+    echo "your sources have changes that the image may lack: building them. To measure the image $1 instead," \
+      "first run \`docker compose up --wait --no-build\`"
   else
     check_architecture "$1" "$1"
     echo "measuring the image $1 as it is. To measure your sources instead, run \`QUORATE_IMAGE= $0\`"
