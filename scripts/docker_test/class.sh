@@ -224,7 +224,8 @@ ok "quorum_latency.sh warns of an image of another version"
 # Compose 1 cannot read the override, and five followers cannot recover from the data of one.
 rm "$teacher/docker-compose.override.yml"
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-in_git 'git init && git add Dockerfile && git commit --message first'
+# As in a clone, the commit is not the user's own, so only the time of the image's tag shows the edit.
+in_git 'git init && git add Dockerfile && git commit --message first && git reflog expire --expire=all --all'
 other_images+=("$project-own")
 for builder in docker-compose 'docker compose'; do
   echo "built by $builder" >"$teacher/source"
