@@ -145,6 +145,8 @@ struct LeaderHandle {
 struct ChangingQuorum {
     least: AtomicUsize,
     most: AtomicUsize,
+    /// The largest that this leader has ever had.
+    peak: AtomicUsize,
     /// The last change has failed, which followers may not have heard yet.
     is_undone: AtomicBool,
 }
@@ -154,6 +156,7 @@ impl ChangingQuorum {
         Arc::new(ChangingQuorum {
             least: AtomicUsize::new(quorum),
             most: AtomicUsize::new(quorum),
+            peak: AtomicUsize::new(quorum),
             is_undone: AtomicBool::new(false),
         })
     }
@@ -161,6 +164,7 @@ impl ChangingQuorum {
     fn set(&self, least: usize, most: usize) {
         self.least.store(least, Ordering::Relaxed);
         self.most.store(most, Ordering::Relaxed);
+        self.peak.fetch_max(most, Ordering::Relaxed);
     }
 
     fn least(&self) -> usize {

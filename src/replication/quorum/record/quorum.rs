@@ -21,7 +21,8 @@
 //! After a start or a failed change, followers keep the previous record until the next heartbeat. Suppose
 //! that a leader of five has just started with W = 3 instead of 2, and fails in that moment with two of them.
 //! The writes survive, but the next leader still wants data from four, and waits for a forced recovery.
-//! Likewise, a change from W = F can leave its majority in effect for that long.
+//! Likewise, a change from W = F can leave its majority in effect for that long. A follower that was taken out of
+//! `FOLLOWERS` hears of no change at all, so the same holds for a next leader that lists it again.
 
 use super::{FollowerView, Record, Wanted};
 use crate::store::Version;

@@ -169,12 +169,16 @@ fn lack_of_vouchers(old: &Membership, answers: &Answers) -> Option<Lack> {
     let seats = seats(old, answers);
     let have = count(&seats, answers, |seat| seat.vouches);
     let needed = old.recovery_quorum().saturating_sub(seats.iter().filter(|seat| seat.is_vacant).count());
+    let quorum = || match old.larger_quorum {
+        Some(larger) => format!("both WRITE_QUORUM {} and {larger} on record", old.write_quorum),
+        None => format!("WRITE_QUORUM {}", old.write_quorum),
+    };
     (have < needed).then(|| Lack {
         what: format!(
-            "{have} of {} followers responded with data; with WRITE_QUORUM {} it takes {needed} to be sure that no acknowledged write \
+            "{have} of {} followers responded with data; with {} it takes {needed} to be sure that no acknowledged write \
              is missing, in memory or on disk",
             seats.len(),
-            old.write_quorum
+            quorum()
         ),
         missing: addresses(&seats, |seat| !seat.vouches && !seat.is_vacant),
     })

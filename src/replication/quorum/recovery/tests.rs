@@ -164,6 +164,19 @@ fn the_newest_record_of_the_quorum_counts() {
     }
 }
 
+/// Keeps out "with WRITE_QUORUM 4 it takes 3", where a former follower still has W = F on record.
+#[test]
+fn a_wait_names_both_quorums_that_are_on_record() {
+    let before = membership(0..5, 5);
+    let lowered = [Membership { write_quorum: 4, revision: 2, ..before.clone() }];
+    let survivors = vec![holder(0, 9, 5, &lowered), holder(1, 9, 5, &lowered), blank(2), blank(3), blank(4)];
+    assert!(!waits(&decide_all(&membership(0..5, 4), survivors.clone(), true)));
+
+    let with_former = [survivors, vec![holder(5, 9, 0, &[before])]].concat();
+    let wait = decide_all(&membership(0..6, 4), with_former, true).unwrap_err();
+    assert!(wait.why.cause.contains("both WRITE_QUORUM 4 and 5 on record it takes 3"), "{}", wait.why);
+}
+
 /// Shows Q10.
 #[test]
 fn the_followers_that_count_are_the_recorded_ones() {

@@ -16,7 +16,9 @@ impl Sim {
     /// Beyond that the next leader waits for an operator. At W = F it needs a majority.
     pub(super) fn losable(&self, leader: &LeaderHandle) -> usize {
         let outdated = leader.members.iter().filter_map(|url| self.outdated_quorum(leader, url));
-        let quorums = [leader.write_quorum.least(), leader.write_quorum.most()];
+        // A former follower hears of no change, and the next leader may list it again.
+        let of_former = self.plan.settings_change.map(|_| leader.write_quorum.peak.load(Ordering::Relaxed));
+        let quorums = [leader.write_quorum.least(), leader.write_quorum.most()].into_iter().chain(of_former);
         outdated.chain(quorums.map(|quorum| with_leader(leader.members.len(), quorum))).min().expect("two")
     }
 
