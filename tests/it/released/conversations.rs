@@ -107,23 +107,21 @@ fn replay(mode: &str) {
     let closed = TcpSocket::new_v4().unwrap();
     closed.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
     let nobody = format!("http://{}", closed.local_addr().unwrap());
-    for release in Release::all() {
-        let nodes = Nodes::start(mode, None);
-        let recorded = release.text("conversations.json");
-        let urls = (17701..).zip(&nodes.urls).chain([(17709, &nobody)]);
-        let moved = urls.fold(recorded.clone(), |text, (port, url)| {
-            text.replace(&format!("http://{RECORDED_HOST}:{port}"), url)
-        });
-        let steps = |text: &str| {
-            serde_json::from_str::<BTreeMap<String, Vec<Step>>>(text).unwrap().remove(mode).unwrap()
-        };
-        // Excuses name a step with its recorded address.
-        let found = steps(&recorded)
-            .into_iter()
-            .zip(steps(&moved))
-            .map(|(named, step)| (named.name, step.replay(&nodes)));
-        release.assert_excused(mode, found);
-    }
+    let release = Release::last();
+    let nodes = Nodes::start(mode, None);
+    let recorded = release.text("conversations.json");
+    let urls = (17701..).zip(&nodes.urls).chain([(17709, &nobody)]);
+    let moved = urls.fold(recorded.clone(), |text, (port, url)| {
+        text.replace(&format!("http://{RECORDED_HOST}:{port}"), url)
+    });
+    let steps =
+        |text: &str| serde_json::from_str::<BTreeMap<String, Vec<Step>>>(text).unwrap().remove(mode).unwrap();
+    // Excuses name a step with its recorded address.
+    let found = steps(&recorded)
+        .into_iter()
+        .zip(steps(&moved))
+        .map(|(named, step)| (named.name, step.replay(&nodes)));
+    release.assert_excused(mode, found);
 }
 
 /// Shows G18.

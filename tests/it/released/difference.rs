@@ -36,26 +36,9 @@ fn compare(path: &str, then: &Value, now: &Value, is_loose: &dyn Fn(&str) -> boo
         // A field that happened to be null says nothing of its type.
         (Value::Null, _) if loose => Differences::new(),
         _ if loose && !then.is_array() && discriminant(then) == discriminant(now) => Differences::new(),
-        (Value::String(then), Value::String(now)) if extends_first_line(then, now) => Differences::new(),
         _ if then == now => Differences::new(),
         _ => [format!("{path}: {then} is now {now}")].into(),
     }
-}
-
-/// Whether JSON Lines are the same text, except for fields at the end of their header.
-fn extends_first_line(then: &str, now: &str) -> bool {
-    let Some((header, rest)) = then.split_once("}\n") else { return false };
-    let added = now.strip_prefix(header).and_then(|now| now.strip_suffix(rest)?.strip_prefix(','));
-    added.is_some_and(|added| added.ends_with("}\n") && added.lines().count() == 1)
-}
-
-#[test]
-fn a_header_may_gain_fields_but_no_other_line_may_change() {
-    let then = "{\"a\":1}\n{\"b\":1}\n";
-    assert!(extends_first_line(then, "{\"a\":1,\"c\":1}\n{\"b\":1}\n"));
-    assert!(!extends_first_line(then, "{\"a\":12}\n{\"b\":1}\n"));
-    assert!(!extends_first_line(then, "{\"a\":1,\"c\":1}\n{\"b\":2}\n"));
-    assert!(!extends_first_line(then, "{\"a\":1,\"c\":1}\n{}\n{\"b\":1}\n"));
 }
 
 #[test]

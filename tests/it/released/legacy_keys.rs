@@ -105,7 +105,7 @@ fn delete_all(nodes: &Nodes, expected: &mut Expected) {
 }
 
 /// A backup of the recorded cluster.
-pub(crate) fn backup_with_legacy_keys() -> tempfile::NamedTempFile {
+fn backup_with_legacy_keys() -> tempfile::NamedTempFile {
     let (archive, _) = recorded::<Expected>("raft-reserved-keys.tar.gz").remove(0);
     let backup = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&backup, Nodes::open(&archive, &[]).get(0, "/backup").text).unwrap();

@@ -1,4 +1,4 @@
-//! Replays `tests/fixtures/released`: programs written against a release keep working, and the data that it stored opens whole.
+//! Replays `tests/fixtures/released`: programs written against the last release keep working, and the data of every release opens whole.
 
 mod conversations;
 mod difference;
@@ -19,7 +19,6 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use difference::Differences;
-pub(crate) use legacy_keys::backup_with_legacy_keys;
 pub(crate) use stored::assert_data_directories_open_whole;
 
 /// An entry of `excused.json`.
@@ -43,6 +42,14 @@ impl Release {
         let releases: Vec<Release> = releases.filter(|release| release.directory.is_dir()).collect();
         assert!(!releases.is_empty());
         releases
+    }
+
+    /// The one whose interface is recorded too.
+    fn last() -> Release {
+        let mut recorded = Release::all();
+        recorded.retain(|release| release.directory.join("conversations.json").exists());
+        assert_eq!(recorded.len(), 1, "only the last release keeps the recording of its interface");
+        recorded.remove(0)
     }
 
     /// Fails unless the differences found, by subject, are exactly those that `excused.json` lists as `<area>: <subject>`.

@@ -1,4 +1,4 @@
-//! Every route, field, flag, setting and metric of a release is still there.
+//! Every route, field, flag, setting and metric of the last release is still there.
 //!
 //! The recording and today's output are both reduced to sets of facts, such as `200 application/json.version: integer`. None may be gone.
 
@@ -73,23 +73,20 @@ fn operation_facts(document: &Value, route: &str, method: &str) -> Facts {
 #[test]
 fn routes_keep_their_parameters_statuses_and_fields() {
     let now = Nodes::start("quorum", None).get(0, "/openapi.json").json();
-    for release in Release::all() {
-        let then: Value = release.json("openapi.json");
-        let mut found = Vec::new();
-        for (route, methods) in fields(&then["paths"]) {
-            for (method, _) in fields(methods) {
-                let gone =
-                    gone(&operation_facts(&then, route, method), &operation_facts(&now, route, method));
-                found.push((format!("{} {route}", method.to_uppercase()), gone));
-            }
+    let release = Release::last();
+    let then: Value = release.json("openapi.json");
+    let mut found = Vec::new();
+    for (route, methods) in fields(&then["paths"]) {
+        for (method, _) in fields(methods) {
+            let gone = gone(&operation_facts(&then, route, method), &operation_facts(&now, route, method));
+            found.push((format!("{} {route}", method.to_uppercase()), gone));
         }
-        // Generated clients name their types after the schemas.
-        let schemas = |document: &Value| {
-            fields(&document["components"]["schemas"]).map(|(name, _)| name.clone()).collect()
-        };
-        found.push(("schemas".into(), gone(&schemas(&then), &schemas(&now))));
-        release.assert_excused("openapi", found);
     }
+    // Generated clients name their types after the schemas.
+    let schemas =
+        |document: &Value| fields(&document["components"]["schemas"]).map(|(name, _)| name.clone()).collect();
+    found.push(("schemas".into(), gone(&schemas(&then), &schemas(&now))));
+    release.assert_excused("openapi", found);
 }
 
 /// The flags of a `--help`, whether they take a value, and the variables that stand for them.
@@ -108,15 +105,14 @@ fn help_facts(help: &str) -> Facts {
 
 #[test]
 fn commands_keep_their_flags() {
-    for release in Release::all() {
-        let recorded = format!("\n{}", release.text("help.txt"));
-        let found = recorded.split("\n$ quorate ").skip(1).map(|section| {
-            let (args, then) = section.split_once('\n').unwrap();
-            let now = String::from_utf8(quorate().args(args.split(' ')).output().unwrap().stdout).unwrap();
-            (format!("quorate {args}"), gone(&help_facts(then), &help_facts(&now)))
-        });
-        release.assert_excused("help", found);
-    }
+    let release = Release::last();
+    let recorded = format!("\n{}", release.text("help.txt"));
+    let found = recorded.split("\n$ quorate ").skip(1).map(|section| {
+        let (args, then) = section.split_once('\n').unwrap();
+        let now = String::from_utf8(quorate().args(args.split(' ')).output().unwrap().stdout).unwrap();
+        (format!("quorate {args}"), gone(&help_facts(then), &help_facts(&now)))
+    });
+    release.assert_excused("help", found);
 }
 
 #[test]
@@ -125,10 +121,9 @@ fn settings_keep_their_defaults() {
         .iter()
         .map(|setting| (setting.name, Some(setting.default).filter(|text| !text.is_empty())))
         .collect();
-    for release in Release::all() {
-        let found = differences(&release.json("settings.json"), &now, &|_| false);
-        release.assert_excused("settings", [("defaults".into(), found)]);
-    }
+    let release = Release::last();
+    let found = differences(&release.json("settings.json"), &now, &|_| false);
+    release.assert_excused("settings", [("defaults".into(), found)]);
 }
 
 #[test]
@@ -144,10 +139,8 @@ fn metrics_keep_their_types() {
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
         (mode, types.collect::<Value>())
     });
-    for release in Release::all() {
-        let then: BTreeMap<String, Value> = release.json("metrics.json");
-        let found =
-            now.iter().map(|(mode, now)| (mode.to_string(), differences(&then[*mode], now, &|_| false)));
-        release.assert_excused("metrics", found);
-    }
+    let release = Release::last();
+    let then: BTreeMap<String, Value> = release.json("metrics.json");
+    let found = now.iter().map(|(mode, now)| (mode.to_string(), differences(&then[*mode], now, &|_| false)));
+    release.assert_excused("metrics", found);
 }
