@@ -15,7 +15,7 @@ use quorate::observe::Observer;
 use quorate::replication::quorum::{Environment, Quorum};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
-use quorate::wire::{CallError, Faults, Payload, PeerPath, PeerResponse, Transport};
+use quorate::wire::{Faults, Payload, PeerError, PeerPath, PeerResponse, Transport};
 
 /// A follower sends nothing by itself.
 struct Nowhere;
@@ -27,8 +27,8 @@ impl Transport for Nowhere {
         _: PeerPath,
         _: Payload,
         _: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
-        async { Err(CallError::NotSent("there is nobody".into())) }.boxed()
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
+        async { Err(PeerError::NotSent("there is nobody".into())) }.boxed()
     }
 }
 

@@ -122,9 +122,7 @@ fn keys_of_transaction(transaction: &Transaction, succeeded: bool) -> Vec<Key> {
 
 fn keys_of_intent(intent: &Intent, succeeded: bool) -> Vec<Key> {
     match intent {
-        Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
-            keys_of_transaction(transaction, succeeded)
-        }
+        Intent::RequireLeases(_, transaction) => keys_of_transaction(transaction, succeeded),
         Intent::CompareBytes(_, intent) | Intent::KeepTtl(_, intent) => keys_of_intent(intent, succeeded),
         Intent::Consul(ops) if succeeded => {
             let changes = ops.iter().filter(|op| op.verb.writes() && !op.verb.is_of_tree());

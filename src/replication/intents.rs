@@ -9,12 +9,12 @@ use crate::store::{GroupLimits, Intent};
 const GROUP_BODIES_MAX: usize = 8;
 
 /// A message between nodes always has room for a batch and one body. More is taken only where that leaves most of it, and of the backlog.
-pub(crate) fn group_limits<'a>(limits: &Limits, enable_unlisted: &'a dyn Fn() -> bool) -> GroupLimits<'a> {
+pub(crate) fn group_limits(limits: &Limits) -> GroupLimits<'static> {
     let room =
         limits.max_peer_body_bytes.saturating_sub(limits.batch_max_bytes).min(limits.backlog_max_bytes);
     let body_bytes = limits.max_body_bytes;
     let bytes = (room / 4).clamp(body_bytes, body_bytes.saturating_mul(GROUP_BODIES_MAX));
-    GroupLimits { body_bytes, bytes, keys: usize::MAX, enable_unlisted, time_left: &|_| None }
+    GroupLimits { body_bytes, bytes, keys: usize::MAX, time_left: &|_| None }
 }
 
 /// Takes all steps of a session's end, for a client or because its TTL is over.

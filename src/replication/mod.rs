@@ -263,14 +263,6 @@ impl Replication {
         }
     }
 
-    /// The features that the Consul sessions in the store need. A follower of quorum mode leaves that to its leader.
-    pub(crate) fn session_features(&self) -> &'static [crate::wire::Feature] {
-        match self {
-            Replication::Quorum(quorum) => quorum.session_features(),
-            Replication::Raft(raft) => raft.session_features(),
-        }
-    }
-
     /// The data directory, if this node has one.
     pub(crate) fn storage(&self) -> Option<StorageStatus> {
         match self {
@@ -433,14 +425,6 @@ impl Replication {
             Replication::Quorum(quorum) => quorum.handle(path, body).await,
             // Its future is ten times as large as that of quorum mode, which would be copied in both.
             Replication::Raft(raft) => Box::pin(raft.handle(path, body)).await,
-        }
-    }
-
-    /// The same from a sender that does not name its build, as the releases called 0.1.0 do.
-    pub(crate) async fn handle_unnamed(&self, path: PeerPath, body: Bytes) -> Result<Bytes, Refusal> {
-        match (self, path) {
-            (Replication::Quorum(quorum), PeerPath::Promise) => quorum.promise_to_old_leader(body).await,
-            _ => self.handle(path, body).await,
         }
     }
 

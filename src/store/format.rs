@@ -37,6 +37,11 @@ impl NewerFormat {
     }
 }
 
+/// The parts of a release's version such as 0.2.0, in a form that orders versions.
+pub(crate) fn release_order(version: &str) -> Vec<u64> {
+    version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
+}
+
 impl From<NewerFormat> for io::Error {
     fn from(newer: NewerFormat) -> io::Error {
         io::Error::new(io::ErrorKind::Unsupported, newer)

@@ -65,7 +65,7 @@ pub(crate) use expiry::{Deadlines, DueChange};
 pub(crate) use feed::Feed;
 pub use feed::{Purged, Recorded};
 pub(crate) use footprint::{Footprint, data_bytes, growth};
-pub(crate) use format::NewerFormat;
+pub(crate) use format::{NewerFormat, release_order};
 pub(crate) use graces::{GraceReport, Graces};
 use hidden::Hidden;
 pub(crate) use idempotency::key::RETRY_FLOOR;
@@ -261,7 +261,6 @@ impl Store {
             }
             if matches!(record, Some(RecordKind::Lease | RecordKind::Consul)) {
                 index.lease_count = index.lease_count + usize::from(ttl.is_some()) - usize::from(did_expire);
-                index.holders.note_record(entry);
             }
             if let Some(old) = replaced.as_ref().filter(|_| was_tombstone) {
                 index.tombstones.remove(&old.version);

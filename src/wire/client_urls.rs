@@ -1,7 +1,7 @@
 //! The addresses at which clients reach the nodes (`ADVERTISE_CLIENT`), as the nodes tell each other.
 //!
-//! They travel in [`ADDRESS_HEADER`] of every POST between nodes and of its response, so nothing is stored and older releases ignore
-//! them. Messages on a stream need none: a stream begins with a POST, and ends with either process.
+//! They travel in [`ADDRESS_HEADER`] of every POST between nodes and of its response, so nothing is stored.
+//! Messages on a stream need none: a stream begins with a POST, and ends with either process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,6 +89,6 @@ mod tests {
         urls.record_response(&other, Some(b"http://container:1 http://kv:2"));
         assert_eq!(urls.of("http://b:1").as_deref(), Some("http://kv:2"));
         urls.record_response(&other, None);
-        assert_eq!(urls.of("http://b:1"), None, "an older release has taken its place");
+        assert_eq!(urls.of("http://b:1"), None, "a node without one has taken its place");
     }
 }

@@ -16,10 +16,10 @@ pub(crate) fn wrong_mode(own: &str, of_message: &str) -> String {
 
 /// Why a call to a peer returned no usable answer.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum CallError {
+pub enum PeerError {
     /// There was no connection, or the peer has been silent for long. It has certainly not received the message.
     #[error("not sent: {0}")]
-    NotSent(String),
+    NotSent(Cause),
     /// No answer: the peer may or may not have received the message.
     #[error("no response: {0}")]
     NoResponse(String),
@@ -30,21 +30,6 @@ pub enum CallError {
     #[error("the response cannot be parsed: {0}")]
     Garbled(String),
     /// Something else answered in the peer's place: the peer may or may not have received the message.
-    #[error("the response is not from the peer: {0}")]
-    NotThePeer(String),
-}
-
-/// A [`CallError`] with typed causes, for which that released type has no room. All code above the transport uses this one.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum PeerError {
-    #[error("not sent: {0}")]
-    NotSent(Cause),
-    #[error("no response: {0}")]
-    NoResponse(String),
-    #[error("rejected: {0}")]
-    Refused(Refusal),
-    #[error("the response cannot be parsed: {0}")]
-    Garbled(String),
     #[error("the response is not from the peer: {0}")]
     NotThePeer(Cause),
 }
@@ -68,7 +53,7 @@ pub(crate) enum CauseKind {
 }
 
 impl Refusal {
-    /// What `reason` does not tell. Released nodes say it only in these words, so they are a part of the protocol.
+    /// What `reason` does not tell. A refusal says it only in these words, so they are a part of the protocol.
     pub(crate) fn kind(&self) -> Option<CauseKind> {
         match self.reason {
             RefusalReason::InvalidRequest if self.message.starts_with(RUNS_MODE) => {
@@ -84,31 +69,5 @@ impl Refusal {
 impl<Text: Into<String>> From<Text> for Cause {
     fn from(text: Text) -> Cause {
         Cause { kind: None, text: text.into() }
-    }
-}
-
-#[doc(hidden)]
-impl From<CallError> for PeerError {
-    fn from(error: CallError) -> PeerError {
-        match error {
-            CallError::NotSent(cause) => PeerError::NotSent(cause.into()),
-            CallError::NoResponse(text) => PeerError::NoResponse(text),
-            CallError::Refused(refusal) => PeerError::Refused(refusal),
-            CallError::Garbled(text) => PeerError::Garbled(text),
-            CallError::NotThePeer(cause) => PeerError::NotThePeer(cause.into()),
-        }
-    }
-}
-
-#[doc(hidden)]
-impl From<PeerError> for CallError {
-    fn from(error: PeerError) -> CallError {
-        match error {
-            PeerError::NotSent(cause) => CallError::NotSent(cause.text),
-            PeerError::NoResponse(text) => CallError::NoResponse(text),
-            PeerError::Refused(refusal) => CallError::Refused(refusal),
-            PeerError::Garbled(text) => CallError::Garbled(text),
-            PeerError::NotThePeer(cause) => CallError::NotThePeer(cause.text),
-        }
     }
 }

@@ -8,11 +8,11 @@
 //!
 //! # The rules
 //!
-//! 1. *An error says what is known.* [`CallError`] tells a message that never left from one that may have been handled.
+//! 1. *An error says what is known.* [`PeerError`] tells a message that never left from one that may have been handled.
 //! 2. *Only the addressee speaks for itself.* Its answers bear its mark ([`PeerMark`]); an answer without it counts as silence.
 //! 3. *A message names its receiver's start.* A node that has lost its memory refuses what was meant for the one before ([`Incarnation`]).
 //! 4. *Time follows size.* A message has the time for its answer and for its bytes, and the next one is smaller after a timeout ([`Pace`]).
-//! 5. *No node gets what it would misread.* Messages and responses name their sender's protocol and features ([`Versions`]).
+//! 5. *No node gets what it would misread.* Messages and responses name their sender's release and features ([`Versions`]).
 //!
 //! ```text
 //!   replication ── message, as JSON ──▶ Transport ──▶ HTTP, or a simulated network ──▶ replication of the receiver
@@ -39,7 +39,7 @@ mod transport;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, TryFutureExt};
+use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -49,13 +49,13 @@ pub(crate) use crate::security::{ClientTls, Source};
 pub(crate) use client::Credentials;
 pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
 pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
-pub(crate) use compatibility::protocol::{BUILD_HEADER, Build, Feature};
+pub(crate) use compatibility::protocol::{BUILD_HEADER, Build};
 #[doc(hidden)]
 pub use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
-pub use error::CallError;
-pub(crate) use error::{Cause, CauseKind, NAME_TAKEN, NO_CLUSTER, PeerError, wrong_mode};
+pub use error::{Cause, PeerError};
+pub(crate) use error::{CauseKind, NAME_TAKEN, NO_CLUSTER, wrong_mode};
 pub(crate) use messages::compact::CompactWriter;
 pub(crate) use messages::identity::{Epoch, Incarnation};
 pub use messages::mark::{Addressee, MARK_HEADER, PeerMark, PeerResponse};
@@ -182,7 +182,7 @@ impl PeerPath {
 /// Posts messages to peers and returns their answers.
 pub trait Transport: Send + Sync + 'static {
     /// Posts `body` (JSON) to `path` of `to` and returns the marked answer. Gives up after `deadline` with
-    /// [`CallError::NoResponse`] if it has left; it may then still arrive, and any message may arrive more than once.
+    /// [`PeerError::NoResponse`] if it has left; it may then still arrive, and any message may arrive more than once.
     /// Whoever sends a large body counts the time for its bytes in ([`transfer_time`], [`Pace`]); an answer that is coming in
     /// adds the time for its own to the deadline.
     fn post(
@@ -191,19 +191,7 @@ pub trait Transport: Send + Sync + 'static {
         path: PeerPath,
         body: Payload,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>>;
-
-    /// The same with the causes that this transport can tell apart. Nodes call this one.
-    #[doc(hidden)]
-    fn post_typed(
-        &self,
-        to: &PeerUrl,
-        path: PeerPath,
-        body: Payload,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
-        Box::pin(self.post(to, path, body, deadline).err_into())
-    }
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>>;
 
     /// What this transport learns about the versions of its peers. By default it learns nothing, and no peer is rejected.
     #[doc(hidden)]
@@ -235,7 +223,7 @@ pub(crate) async fn call_timed<Request: Serialize, Reply: DeserializeOwned>(
 ) -> Result<Reply, PeerError> {
     let body = encode(request);
     let deadline = time_for(body.len());
-    let answer = transport.post_typed(to, path, body.into(), deadline).await?.of(addressee)?;
+    let answer = transport.post(to, path, body.into(), deadline).await?.of(addressee)?;
     decode(&answer).map_err(PeerError::Garbled)
 }
 

@@ -16,7 +16,7 @@ use quorate::address::PeerUrl;
 use quorate::mode::Mode;
 use quorate::tasks::Tasks;
 use quorate::wire::{
-    CallError, Cut, Fault, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport, Versions,
+    Cut, Fault, Payload, PeerError, PeerMark, PeerPath, PeerResponse, Refusal, Transport, Versions,
 };
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
@@ -131,7 +131,7 @@ enum Gateway {
 
 impl Gateway {
     /// Its answer, read as an answer over HTTP is.
-    fn answer(self) -> Result<PeerResponse, CallError> {
+    fn answer(self) -> Result<PeerResponse, PeerError> {
         let (is_success, status, body) = match self {
             Gateway::GivesUp => {
                 (false, 504, r#"{"error":"Gateway Timeout","message":"upstream request timeout"}"#)
@@ -326,7 +326,7 @@ impl<Node: Addressee> Network<Node> {
         to: PeerUrl,
         path: PeerPath,
         body: Bytes,
-        answer: oneshot::Sender<Result<PeerResponse, CallError>>,
+        answer: oneshot::Sender<Result<PeerResponse, PeerError>>,
     ) {
         if let Some(verdict) = crate::hashes::verdict_in(path, &body) {
             self.count(verdict);
@@ -334,7 +334,7 @@ impl<Node: Addressee> Network<Node> {
         let fate = self.fate(&from, &to);
         let lose = |answer: oneshot::Sender<_>| {
             if fate.reset {
-                let _ = answer.send(Err(CallError::NoResponse("connection reset".into())));
+                let _ = answer.send(Err(PeerError::NoResponse("connection reset".into())));
             }
         };
         if fate.lost {
@@ -377,8 +377,8 @@ impl<Node: Addressee> Network<Node> {
         let Some(node) = self.node(&to) else {
             // Another copy has arrived, or still may.
             let error = match fate.again_after.or(fate.relayed_again_after) {
-                Some(_) => CallError::NoResponse("connection refused".into()),
-                None => CallError::NotSent("connection refused".into()),
+                Some(_) => PeerError::NoResponse("connection refused".into()),
+                None => PeerError::NotSent("connection refused".into()),
             };
             let _ = answer.send(Err(error));
             return;
@@ -431,10 +431,10 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
         path: PeerPath,
         body: Payload,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let body = body.into_bytes();
         if self.tasks.is_stopping() {
-            return std::future::ready(Err(CallError::NotSent("the sender is dead".into()))).boxed();
+            return std::future::ready(Err(PeerError::NotSent("the sender is dead".into()))).boxed();
         }
         let (answer, answered) = oneshot::channel();
         let (network, from, to) = (self.network.clone(), self.from.clone(), to.clone());
@@ -450,7 +450,7 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
                 }
             };
             let answer = timeout(deadline, answered).await;
-            let answer = answer.unwrap_or_else(|_| Err(CallError::NoResponse("deadline".into())))?;
+            let answer = answer.unwrap_or_else(|_| Err(PeerError::NoResponse("deadline".into())))?;
             // As over HTTP, only a response tells a node which features its peer has.
             versions.record_own(&to);
             // It begins to arrive within the deadline, and adds the time of its bytes to it.

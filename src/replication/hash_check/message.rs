@@ -3,19 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::verdict::Verdict;
-use crate::address::PeerUrl;
 use crate::store::{HashProgress, Version};
-use crate::wire::{Epoch, Versions};
+use crate::wire::Epoch;
 
-/// The first protocol with the check.
-const PROTOCOL_MIN: u32 = 3;
-
-/// Returns false if the node at `url` is known to be of a release without the check.
-pub(crate) fn understands(versions: &Versions, url: &PeerUrl) -> bool {
-    versions.of(url).is_none_or(|build| build.protocol >= PROTOCOL_MIN)
-}
-
-/// The body of `POST /peek` and `POST /raft/peek`. An older release ignores `state_hash`, and its response is no [`HashReply`].
+/// The body of `POST /peek` and `POST /raft/peek`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PeekOrHash {
     /// The key of a peek.

@@ -48,7 +48,7 @@ use crate::observe::REPEATED;
 use crate::store::{HashProgress, Store, Version};
 use crate::wire::{Epoch, Refusal, RefusalReason};
 use message::Step;
-pub(crate) use message::{HashReply, HashRequest, PeekOrHash, understands};
+pub(crate) use message::{HashReply, HashRequest, PeekOrHash};
 use stored::StoredVerdict;
 pub(crate) use stored::outvoted_at;
 pub(crate) use verdict::{Mismatch, Participant};
@@ -74,7 +74,7 @@ pub(crate) trait Replica: Send + Sync + 'static {
     /// All nodes of the cluster, this one included. `None` unless this node leads.
     fn participants(&self) -> Option<Vec<Participant>>;
 
-    /// Sends a request to another node. `None` if it does not respond, or is of a release without the check.
+    /// Sends a request to another node. `None` if it does not respond.
     fn ask(&self, to: &Participant, request: HashRequest) -> impl Future<Output = Option<HashReply>> + Send;
 
     /// Transfers the leadership, if this mode can.

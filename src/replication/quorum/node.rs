@@ -391,14 +391,6 @@ impl Quorum {
         }
     }
 
-    /// The features that the sessions in a leader's store need.
-    pub(crate) fn session_features(&self) -> &'static [crate::wire::Feature] {
-        match &*self.0 {
-            Side::Leader(shared) => crate::wire::Feature::of_sessions(&shared.store),
-            Side::Follower(_) => &[],
-        }
-    }
-
     /// The rows of sampled writes, at the leader.
     pub(crate) fn rows(&self) -> Result<RecordedRows, NotLeading> {
         match &*self.0 {
@@ -524,14 +516,6 @@ impl Quorum {
                 _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
             },
             Side::Follower(node) => node.handle(path, &body).await,
-        }
-    }
-
-    /// Handles a request for a promise from a release that does not name its build.
-    pub(crate) async fn promise_to_old_leader(&self, body: Bytes) -> Result<Bytes, Refusal> {
-        match &*self.0 {
-            Side::Leader(_) => self.handle(PeerPath::Promise, body).await,
-            Side::Follower(node) => node.promise(&body, false).await,
         }
     }
 

@@ -68,7 +68,7 @@ pub(crate) struct Brought {
 }
 
 impl Brought {
-    /// `None` from a blank follower, and from a release that does not store a verdict: there a restart must replace the store.
+    /// `None` from a blank follower.
     pub(crate) fn of(reply: &PromiseReply) -> Option<Brought> {
         let state = reply.complete.as_ref()?.held();
         Some(Brought { state, highest_version: reply.highest_version? })

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::store::{Entry, Store, json_text};
     use crate::wire::Payload;
-    use crate::wire::{CallError, PeerMark, PeerResponse, Success, encode};
+    use crate::wire::{PeerError, PeerMark, PeerResponse, Success, encode};
 
     fn reply(node: u64, epoch: u64, through: Version, held: Option<(Version, Option<&str>)>) -> PeekReply {
         PeekReply {
@@ -150,7 +150,7 @@ mod tests {
             _: PeerPath,
             _: Payload,
             _: Duration,
-        ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
             let mark = PeerMark { node: self.0.incarnation.0, cluster: String::new() };
             let answer = PeerResponse { mark, result: Ok(encode(&self.0)) };
             async { Ok(answer) }.boxed()

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, hex, is_plain};
 use crate::input::{self, Decoder};
 use crate::store::reserved::clients_key;
-use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version};
+use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version, release_order};
 
 /// Reads a backup entry by entry.
 pub(crate) struct BackupReader<R> {
@@ -192,7 +192,7 @@ impl<R: BufRead> BackupReader<R> {
             .ok()
             .and_then(|record| record.keys().next().cloned());
         match name {
-            Some(name) if numbers(&self.head.program) > numbers(env!("CARGO_PKG_VERSION")) => {
+            Some(name) if release_order(&self.head.program) > release_order(env!("CARGO_PKG_VERSION")) => {
                 BackupError::Newer(format!(
                     "line {} is a record of a kind that this program does not know ({name:?}); program {} wrote it",
                     self.number, self.head.program
@@ -208,11 +208,6 @@ impl<R: BufRead> BackupReader<R> {
     fn damaged(&self, what: &str) -> BackupError {
         BackupError::Damaged { line: self.number, what: what.to_owned() }
     }
-}
-
-/// The parts of a version such as 0.2.0, in a form that orders versions.
-fn numbers(version: &str) -> Vec<u64> {
-    version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
 }
 
 /// All of a backup.

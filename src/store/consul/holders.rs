@@ -5,14 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Item, Session, SessionId, named_holder};
+use super::{Item, SessionId, named_holder};
 use crate::store::{Change, Entry, Key};
 
 #[derive(Default)]
 pub(in crate::store) struct Holders {
     held: BTreeSet<(SessionId, Key)>,
-    /// The records of the sessions that cannot end without this index.
-    unlisted: BTreeSet<Key>,
 }
 
 impl Holders {
@@ -25,18 +23,6 @@ impl Holders {
         {
             self.held.insert((id, key.clone()));
         }
-    }
-
-    /// The same for a node's own record.
-    pub(in crate::store) fn note_record(&mut self, Entry { key, change, .. }: &Entry) {
-        match change.value().is_some_and(Session::is_unlisted) {
-            true => self.unlisted.insert(key.clone()),
-            false => self.unlisted.remove(key),
-        };
-    }
-
-    pub(super) fn has_unlisted(&self) -> bool {
-        !self.unlisted.is_empty()
     }
 
     pub(in crate::store) fn keys(&self, id: SessionId) -> impl Iterator<Item = Key> {

@@ -1,7 +1,7 @@
 //! Sessions: their record, their renewal and their end. PURE.
 //!
-//! A record of format 1 lists the keys that its session may hold, which is all that release 0.3.0 reads. Each new lock rewrites the list, so a
-//! session with many keys changes to format 2. That lists none, and its end finds them in the store's index (`holders`).
+//! A session's end finds its keys in the store's index (`holders`). A stored record of format 1 lists them
+//! itself, until its session takes another lock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,20 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use super::names::delay_key;
 use super::overlay::Overlay;
-use super::{Item, SESSION_PREFIX, SessionId, named_holder};
+use super::{Item, SessionId};
 use crate::store::{
-    Change, Comparison, Draft, Expected, GroupLimits, Key, Store, Transaction, TransactionOp,
-    TransactionOutcome, Ttl, Value, Version, Versioned, json_len,
+    Change, Comparison, Draft, Expected, GroupLimits, Key, Transaction, TransactionOp, TransactionOutcome,
+    Ttl, Value, Version, Versioned, json_len,
 };
 use crate::units::parse_go_duration;
 
 /// The formats of the record.
 const LISTED: u32 = 1;
 const UNLISTED: u32 = 2;
-/// The keys that a record lists, at most, once all nodes read format 2.
-const LISTED_KEYS_MAX: usize = 16;
-/// Until then their names may take one part in this many of `MAX_BODY_BYTES`, so that the record fits next to any value.
-const LISTED_KEYS_SHARE: usize = 8;
 /// A longer lock delay counts as this one.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Clients send this to mean no lock delay, because their libraries take 0 for the default.
@@ -57,6 +53,7 @@ pub struct Session {
     pub service_checks: Option<Vec<String>>,
     /// The version of its first record, which stores 0.
     pub created: Version,
+    /// The keys that it may hold, in format 1. Empty in format 2, whose readers require the field.
     keys: BTreeSet<Key>,
     /// It has ended, and some of its keys are still to be released.
     has_ended: bool,
@@ -80,10 +77,6 @@ impl Session {
         matches!(session.format, LISTED | UNLISTED).then_some(Session { created, ..session })
     }
 
-    pub(super) fn is_unlisted(record: &Value) -> bool {
-        record.as_str().starts_with(r#"{"format":2,"#)
-    }
-
     /// Twice its TTL, as in Consul. Patroni counts on that: it asks for half of the time for which it believes to lead.
     fn life(&self) -> Option<Ttl> {
         Ttl::new(parse_go_duration(&self.ttl).ok()?.checked_mul(2)?)
@@ -98,7 +91,7 @@ impl Session {
 
     /// Creates it. Does not succeed if the ID is taken.
     pub fn create(self, id: SessionId) -> Transaction {
-        let change = Session { format: LISTED, ..self }.record();
+        let change = Session { format: UNLISTED, ..self }.record();
         Transaction {
             comparisons: vec![Comparison { key: id.key(), expected: Expected::Version(0) }],
             then: vec![TransactionOp::Change { key: id.key(), change }],
@@ -123,35 +116,12 @@ impl Session {
         Session::read(outcome.results.last()?.value.as_ref()?, outcome.version)
     }
 
-    /// The number of keys that it lists.
-    pub(super) fn count_keys(&self) -> usize {
-        self.keys.len()
-    }
-
-    /// Lists a key that it has locked, and drops those that it no longer holds. Fails if the list is too long.
-    pub(super) fn hold(
-        mut self,
-        id: SessionId,
-        key: &Key,
-        overlay: &mut Overlay<'_>,
-        limits: GroupLimits<'_>,
-    ) -> Result<(), String> {
-        if self.format == UNLISTED || self.keys.contains(key) {
-            return Ok(());
+    /// Prepares for one more lock, which the list of format 1 would lack.
+    pub(super) fn hold(self, id: SessionId, overlay: &mut Overlay<'_>) {
+        if self.format == LISTED {
+            let unlisted = Session { format: UNLISTED, keys: BTreeSet::new(), ..self };
+            overlay.changes.insert(id.key(), unlisted.record());
         }
-        self.keys.retain(|key| overlay.get(key).is_some_and(|held| named_holder(&held.change) == Some(id)));
-        self.keys.insert(key.clone());
-        let bytes_max = limits.body_bytes / LISTED_KEYS_SHARE;
-        let fits = self.keys.iter().map(|key| json_len(key) + 3).sum::<usize>() <= bytes_max;
-        if (self.keys.len() > LISTED_KEYS_MAX || !fits) && (limits.enable_unlisted)() {
-            (self.format, self.keys) = (UNLISTED, BTreeSet::new());
-        } else if !fits {
-            return Err(format!(
-                "the names of a session's keys may have {bytes_max} bytes until every node has responded as 0.4.0 or later"
-            ));
-        }
-        overlay.changes.insert(id.key(), self.record());
-        Ok(())
     }
 
     /// Releases or deletes a key if it still holds it, and starts the key's lock delay.
@@ -167,23 +137,6 @@ impl Session {
             let ttl = Ttl::new(delay.clamp(Ttl::MIN, LOCK_DELAY_MAX));
             overlay.changes.insert(record, Change::Put { value: Value::from_json_text("true"), ttl });
         }
-    }
-}
-
-impl Store {
-    /// Returns true if there is a session of format 2.
-    pub(crate) fn has_unlisted_sessions(&self) -> bool {
-        self.index.read().holders.has_unlisted()
-    }
-
-    /// Returns true if there is the record of a session.
-    pub(crate) fn has_sessions(&self) -> bool {
-        let index = self.index.read();
-        index
-            .expiring
-            .range(Key::from(SESSION_PREFIX)..)
-            .next()
-            .is_some_and(|(key, _)| key.starts_with(SESSION_PREFIX))
     }
 }
 

@@ -8,13 +8,8 @@ use crate::store::{
     TransactionOutcome, Ttl, Value,
 };
 
-const LIMITS: GroupLimits = GroupLimits {
-    body_bytes: 16 << 10,
-    bytes: 16 << 10,
-    keys: 64,
-    enable_unlisted: &|| true,
-    time_left: &|_| None,
-};
+const LIMITS: GroupLimits =
+    GroupLimits { body_bytes: 16 << 10, bytes: 16 << 10, keys: 64, time_left: &|_| None };
 const ONE: SessionId = SessionId { random: 1, number: 1 };
 
 fn commit(store: &Store, resolved: &Transaction) -> TransactionOutcome {
@@ -30,11 +25,7 @@ fn draft(store: &Store) -> Draft<'_> {
 }
 
 fn run(store: &Store, ops: &[Op]) -> Report {
-    run_within(store, ops, LIMITS)
-}
-
-fn run_within(store: &Store, ops: &[Op], limits: GroupLimits) -> Report {
-    let (transaction, report) = plan(ops, &draft(store), limits);
+    let (transaction, report) = plan(ops, &draft(store), LIMITS);
     assert_eq!(commit(store, &transaction).succeeded, report.errors.is_empty());
     report
 }
@@ -67,13 +58,11 @@ fn end(store: &Store, expired: Option<u64>) -> bool {
     SessionEnd::is_over(&commit(store, &SessionEnd { id: ONE, expired }.step(&draft(store), LIMITS)))
 }
 
-#[test]
-fn the_records_of_each_format_are_read_and_written_alike() {
-    check_records(include_str!("../../../tests/fixtures/formats/consul-1.jsonl"), false);
-    check_records(include_str!("../../../tests/fixtures/formats/consul-2.jsonl"), true);
-}
+const FORMAT_1: &str = include_str!("../../../tests/fixtures/formats/consul-1.jsonl");
+const FORMAT_2: &str = include_str!("../../../tests/fixtures/formats/consul-2.jsonl");
 
-fn check_records(lines: &str, is_unlisted: bool) {
+/// The store of a fixture, in which [`ONE`] holds the key `leader`.
+fn stored(lines: &str) -> Store {
     #[derive(serde::Deserialize)]
     struct Line {
         key: Key,
@@ -90,6 +79,17 @@ fn check_records(lines: &str, is_unlisted: bool) {
             change: Change::Put { value, ttl: ttl.map(|ttl| Ttl::parse(&ttl).unwrap()) },
         });
     }
+    store
+}
+
+#[test]
+fn the_records_of_each_format_are_read_and_written_alike() {
+    check_records(FORMAT_1);
+    check_records(FORMAT_2);
+}
+
+fn check_records(lines: &str) {
+    let store = stored(lines);
     let leader =
         Item { bytes: b"pg0".into(), flags: u64::MAX, session: Some(ONE), locks: 2, created: 7, modified: 9 };
     let state = Item { bytes: vec![0x1f, 0x8b, 0xff], created: 4, modified: 10, ..Item::default() };
@@ -102,12 +102,10 @@ fn check_records(lines: &str, is_unlisted: bool) {
         Session::renew(ONE, &draft(&store)).then[..1],
         [TransactionOp::Change { key: ONE.key(), change: record }]
     );
-    assert_eq!(store.has_unlisted_sessions(), is_unlisted);
     assert_eq!((store.count_listed(), store.count_leases()), (2, 2));
     assert!(matches!(*run(&store, &[op(Verb::Lock, "old")]).errors, [(0, OpError::Unmet(_))]));
     assert!(end(&store, None));
     assert_eq!(item(&store, "leader"), Some(Item { session: None, modified: 13, ..leader }));
-    assert!(!store.has_unlisted_sessions());
 }
 
 #[test]
@@ -156,29 +154,24 @@ fn a_large_session_ends_in_steps_and_takes_no_lock_meanwhile() {
     }
 }
 
+/// Keeps out a lock that outlives its session, because the list in a stored record lacks it.
 #[test]
-fn the_list_of_held_keys_drops_released_ones_and_has_a_limit_among_older_nodes() {
-    let store = with_session("", Behavior::Release, Duration::ZERO);
-    let key = |nth: usize| format!("{nth:0500}");
-    for nth in 0..20 {
-        assert_eq!(run(&store, &[op(Verb::Lock, &key(nth)), op(Verb::Unlock, &key(nth))]).errors, []);
+fn a_session_of_format_1_releases_the_locks_that_it_takes_later() {
+    let store = stored(FORMAT_1);
+    assert_eq!(run(&store, &[op(Verb::Lock, "later")]).errors, []);
+    assert!(end(&store, None));
+    for key in ["leader", "later"] {
+        assert_eq!(item(&store, key).unwrap().session, None, "{key}");
     }
-    assert_eq!(run(&store, &[0, 1, 2, 3].map(|nth| op(Verb::Lock, &key(nth)))).errors, []);
-    let (fifth, among_older) =
-        ([op(Verb::Lock, &key(4))], GroupLimits { enable_unlisted: &|| false, ..LIMITS });
-    assert!(matches!(*run_within(&store, &fifth, among_older).errors, [(0, OpError::TooLarge(_))]));
-    assert!(!store.has_unlisted_sessions());
-    assert_eq!(run(&store, &fifth).errors, []);
-    assert!(store.has_unlisted_sessions());
 }
 
 #[test]
-fn a_lock_of_a_large_session_writes_its_key_alone_and_a_native_write_frees_it() {
+fn a_lock_writes_its_key_alone_and_a_native_write_frees_it() {
     let store = with_session("", Behavior::Delete, Duration::ZERO);
     for nth in 0..200 {
         let before = store.highest_version();
         assert_eq!(run(&store, &[op(Verb::Lock, &nth.to_string())]).errors, []);
-        assert_eq!(store.highest_version() - before, if nth <= 16 { 2 } else { 1 });
+        assert_eq!(store.highest_version() - before, 1);
     }
     // It ends like an envelope of a holder, and is none.
     let change = Change::put(Value::from_json_text(&format!(r#"{{"a":1,"$session":"{ONE}"}}"#)));
@@ -189,14 +182,12 @@ fn a_lock_of_a_large_session_writes_its_key_alone_and_a_native_write_frees_it() 
 
 #[test]
 fn a_copied_envelope_holds_no_lock_once_its_session_has_ended() {
-    let (store, other) =
-        (with_session("", Behavior::Release, Duration::ZERO), SessionId { random: 2, number: 2 });
+    let (store, other) = (stored(FORMAT_1), SessionId { random: 2, number: 2 });
     commit(&store, &Session::default().create(other));
-    run(&store, &[op(Verb::Lock, "k")]);
     store.apply(&Entry {
         key: "copy".into(),
         version: store.highest_version() + 1,
-        change: store.get("k").unwrap().change,
+        change: store.get("leader").unwrap().change,
     });
     let lock = [Op { session: other.into(), ..op(Verb::Lock, "copy") }];
     assert_eq!(run(&store, &lock).errors.len(), 1);
@@ -205,7 +196,7 @@ fn a_copied_envelope_holds_no_lock_once_its_session_has_ended() {
 }
 
 #[test]
-fn the_work_of_a_plan_and_the_size_of_a_record_are_accounted_for() {
+fn the_work_of_a_plan_is_accounted_for() {
     let store = with_session("", Behavior::Release, Duration::ZERO);
     let limits = GroupLimits { body_bytes: 1 << 20, bytes: 8 << 20, ..LIMITS };
     for version in 2..1_002 {
@@ -218,11 +209,6 @@ fn the_work_of_a_plan_and_the_size_of_a_record_are_accounted_for() {
     let large = |bytes| Op { bytes: vec![b'x'; bytes], ..op(Verb::Set, "large") };
     assert!(!fits(&[vec![large(200_000)], vec![op(Verb::Get, "large"); 127]].concat()));
     assert!(!fits(&[large(1 << 20)]));
-
-    let (mut locks, _) =
-        plan(&[0, 1, 2, 3].map(|nth| op(Verb::Lock, &format!("{nth:01000}"))), &draft(&store), limits);
-    let Some(TransactionOp::Change { key, change }) = locks.then.pop() else { panic!() };
-    assert!(key == ONE.key() && crate::store::data_bytes(&key, &change) > 1_900);
 }
 
 #[test]

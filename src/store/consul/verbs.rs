@@ -192,11 +192,10 @@ impl Run<'_> {
                 let id = SessionId::parse(session).map_err(|_| unknown())?;
                 let record =
                     self.overlay.get(&id.key()).as_ref().and_then(Session::of).ok_or_else(unknown)?;
-                self.visit(record.count_keys())?;
                 // A native write may have copied an envelope, and its session's end has not released that key.
                 let is_free = holder.is_none_or(|holder| self.overlay.get(&holder.key()).is_none());
                 require(is_holder || is_free, key, "is locked by another session")?;
-                record.hold(id, key, &mut self.overlay, self.limits).map_err(OpError::TooLarge)?;
+                record.hold(id, &mut self.overlay);
                 self.set(op, held, Some(id), locks.saturating_add(u64::from(!is_holder)))?;
             }
             Verb::Unlock => {

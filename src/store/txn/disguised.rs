@@ -1,37 +1,17 @@
-//! How releases up to 0.3.0 express an [`Intent`]: as the value of a transaction's first comparison, of the empty key, which no client can
-//! name. It is converted where a message or a call of the library arrives. PURE.
+//! Reads the two [`Intent`]s that a member of 0.10.0 forwards as a transaction. PURE.
+//!
+//! The intent is the value of its first comparison, of the empty key, which no client can name. Left as it
+//! is, that comparison would fail, and the transaction would silently take its `else` branch.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use crate::store::consul::SessionEnd;
-use crate::store::{Action, Comparison, Expected, Intent, Transaction, Value};
+use crate::store::{Action, Expected, Intent, Transaction};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum ReleasedIntent {
+enum Disguised {
     DeletePrefix(String),
     RequireLeases(usize),
-    CountKeys(Vec<(String, usize)>),
-    EndSession(SessionEnd),
-}
-
-impl Intent {
-    /// Its released form, if 0.2.0 has one.
-    pub(crate) fn released(&self) -> Option<Transaction> {
-        let (released, mut transaction) = match self {
-            Intent::DeletePrefix { prefix, retry } => (
-                ReleasedIntent::DeletePrefix(prefix.clone()),
-                Transaction { retry: retry.clone(), ..Transaction::default() },
-            ),
-            Intent::RequireLeases(count, transaction) => {
-                (ReleasedIntent::RequireLeases(*count), transaction.clone())
-            }
-            _ => return None,
-        };
-        let expected = Expected::Value(Value::from_json_text(&serde_json::to_string(&released).ok()?));
-        transaction.comparisons.insert(0, Comparison { key: "".into(), expected });
-        Some(transaction)
-    }
 }
 
 impl Action {
@@ -44,12 +24,10 @@ impl Action {
 
 fn decode(transaction: &Transaction) -> Option<Intent> {
     let (first, others) = transaction.comparisons.split_first().filter(|(first, _)| first.key.is_empty())?;
-    let Expected::Value(released) = &first.expected else { return None };
+    let Expected::Value(disguised) = &first.expected else { return None };
     let rest = Transaction { comparisons: others.to_vec(), ..transaction.clone() };
-    Some(match serde_json::from_str(released.as_str()).ok()? {
-        ReleasedIntent::DeletePrefix(prefix) => Intent::DeletePrefix { prefix, retry: rest.retry },
-        ReleasedIntent::RequireLeases(count) => Intent::RequireLeases(count, rest),
-        ReleasedIntent::CountKeys(prefixes) => Intent::CountKeys(prefixes, rest),
-        ReleasedIntent::EndSession(end) => Intent::EndSession(end),
+    Some(match serde_json::from_str(disguised.as_str()).ok()? {
+        Disguised::DeletePrefix(prefix) => Intent::DeletePrefix { prefix, retry: rest.retry },
+        Disguised::RequireLeases(count) => Intent::RequireLeases(count, rest),
     })
 }

@@ -25,8 +25,6 @@ pub(crate) struct GroupLimits<'a> {
     pub bytes: usize,
     /// The versions that `MAX_TAIL` allows, in quorum mode.
     pub keys: usize,
-    /// Brings sessions of format 2 into use. Returns false while a node cannot read them.
-    pub enable_unlisted: &'a dyn Fn() -> bool,
     /// The time that a key of the store has left at the leader.
     pub time_left: &'a dyn Fn(&str) -> Option<Duration>,
 }

@@ -8,12 +8,12 @@
 
 pub(crate) mod action;
 pub(crate) mod bytes;
-pub(crate) mod draft;
+pub(crate) mod disguised;
+mod draft;
 pub(crate) mod json_equality;
 pub(crate) mod kept;
 pub(crate) mod leased;
 pub(crate) mod outcome;
-mod released;
 pub(crate) mod resolution;
 
 use std::collections::BTreeMap;

@@ -32,8 +32,6 @@ pub enum Intent {
     CompareBytes(Vec<usize>, Arc<Intent>),
     /// The writes of these keys keep their expiry or lease. It is part of no other intent.
     KeepTtl(KeptKeys, Arc<Intent>),
-    /// Fails unless each of these prefixes has that many keys. Only members of 0.3.0 ask for it.
-    CountKeys(Vec<(String, usize)>, Transaction),
     /// Operations of Consul's API. Its transaction succeeds if all of them do.
     Consul(Vec<Op>),
     /// See [`Session::renewed`].
@@ -48,9 +46,7 @@ impl Intent {
         match self {
             Intent::DeletePrefix { retry, .. } => retry.as_ref(),
             Intent::CompareBytes(_, intent) | Intent::KeepTtl(_, intent) => intent.retry(),
-            Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
-                transaction.retry.as_ref()
-            }
+            Intent::RequireLeases(_, transaction) => transaction.retry.as_ref(),
             Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => None,
         }
     }
@@ -66,9 +62,7 @@ impl Intent {
                 Intent::DeletePrefix { prefix, retry } => {
                     json_len(prefix) + retry.as_ref().map_or(0, RetryKey::size_bytes)
                 }
-                Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
-                    transaction.size_bytes()
-                }
+                Intent::RequireLeases(_, transaction) => transaction.size_bytes(),
                 Intent::CompareBytes(_, intent) => intent.size_bytes(),
                 Intent::KeepTtl(keys, intent) => keys.size_bytes() + intent.size_bytes(),
                 Intent::Consul(ops) => ops.iter().map(Op::size_bytes).sum(),
@@ -109,16 +103,6 @@ impl Intent {
             }
             Intent::KeepTtl(keys, intent) => {
                 keys.resolve(intent.resolve(draft, limits)?.0, draft, limits.time_left)
-            }
-            Intent::CountKeys(prefixes, transaction) => {
-                let holds = |(prefix, count): &(String, usize)| {
-                    draft.listed_keys(prefix, count.saturating_add(1)).len() == *count
-                };
-                match prefixes.iter().all(holds) {
-                    true => transaction.clone(),
-                    // Its own first attempt may have changed the count.
-                    false => Transaction { retry: transaction.retry.clone(), ..Transaction::failing() },
-                }
             }
             Intent::Consul(ops) => {
                 let (transaction, report) = consul::plan(ops, draft, limits);
@@ -166,13 +150,8 @@ mod tests {
     use super::*;
     use crate::store::{Entry, LeaseId, Store, TransactionOutcome, TransactionResult, Ttl, Value};
 
-    const UNLIMITED: GroupLimits = GroupLimits {
-        bytes: usize::MAX,
-        keys: usize::MAX,
-        body_bytes: usize::MAX,
-        enable_unlisted: &|| true,
-        time_left: &|_| None,
-    };
+    const UNLIMITED: GroupLimits =
+        GroupLimits { bytes: usize::MAX, keys: usize::MAX, body_bytes: usize::MAX, time_left: &|_| None };
 
     fn store_of(keys: impl IntoIterator<Item = Key>) -> Store {
         let store = Store::new();

@@ -1,4 +1,4 @@
-//! The builds of this node and its peers, and the features that they share.
+//! The builds of this node and its peers, and which of them work together.
 
 pub(crate) mod protocol;
 pub(crate) mod versions;

@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::wire::{CallError, Cause, PeerError, Refusal, RefusalReason};
+use crate::wire::{Cause, PeerError, Refusal, RefusalReason};
 
 /// The header of an answer that names its sender: `<node>/<cluster>`.
 pub const MARK_HEADER: &str = "quorate-peer";
@@ -96,15 +96,17 @@ impl PeerResponse {
         status: impl fmt::Display,
         mark: Option<&str>,
         body: Bytes,
-    ) -> Result<PeerResponse, CallError> {
-        let mark = mark.ok_or_else(|| CallError::NotThePeer(format!("{status}, without a peer's mark")))?;
-        let mark = mark.parse().map_err(|error| CallError::NotThePeer(format!("{status}: {error}")))?;
+    ) -> Result<PeerResponse, PeerError> {
+        let mark =
+            mark.ok_or_else(|| PeerError::NotThePeer(format!("{status}, without a peer's mark").into()))?;
+        let mark =
+            mark.parse().map_err(|error| PeerError::NotThePeer(format!("{status}: {error}").into()))?;
         if is_success {
             return Ok(PeerResponse { mark, result: Ok(body) });
         }
         match serde_json::from_slice::<Refusal>(&body) {
             Ok(refusal) => Ok(PeerResponse { mark, result: Err(refusal) }),
-            Err(_) => Err(CallError::Garbled(format!("status {status}"))),
+            Err(_) => Err(PeerError::Garbled(format!("status {status}"))),
         }
     }
 
@@ -131,7 +133,7 @@ mod tests {
         br#"{"status":"error","error":"unavailable","message":"this node is not the leader"}"#;
     const MOVED: &[u8] = br#"{"status":"error","error":"wrong_cluster","message":"another member"}"#;
 
-    fn read(status: u16, mark: Option<&str>, body: &'static [u8]) -> Result<PeerResponse, CallError> {
+    fn read(status: u16, mark: Option<&str>, body: &'static [u8]) -> Result<PeerResponse, PeerError> {
         PeerResponse::read(status == 200, status, mark, Bytes::from_static(body))
     }
 
@@ -152,7 +154,7 @@ mod tests {
         for (status, body) in [(504, GATEWAY), (502, REFUSED), (200, b"{}"), (503, b"<html>")] {
             for mark in [None, Some(""), Some("node 7")] {
                 let read = read(status, mark, body);
-                assert!(matches!(read, Err(CallError::NotThePeer(_))), "{status} {mark:?}: {read:?}");
+                assert!(matches!(read, Err(PeerError::NotThePeer(_))), "{status} {mark:?}: {read:?}");
             }
         }
     }

@@ -1,4 +1,7 @@
 //! The messages of quorum mode. Types only.
+//!
+//! A follower's journal stores requests as they came, and replays them. So a field of a request that any release
+//! has left out must keep its default, or that release's directories would count as damaged.
 
 use std::collections::BTreeMap;
 
@@ -38,23 +41,20 @@ pub(crate) struct Membership {
     /// epoch serves.
     #[serde(default)]
     pub revision: u64,
-    /// Who the followers are. The number of its format is in the field's name, so that nodes before 0.4.0 drop it and read the rest.
+    /// Who the followers are. The number of its format is in the field's name. Directories before 0.4.0 have none.
     #[serde(default, rename = "roster_1", skip_serializing_if = "Option::is_none")]
     pub roster: Option<Roster>,
     /// What leaders before 0.4.0 record instead: the ids of the followers that had never been complete in this epoch.
     #[serde(default, rename = "uncounted", skip_serializing_if = "BTreeMap::is_empty")]
     pub never_synced: BTreeMap<PeerUrl, Incarnation>,
-    /// The last epochs that its data descends from. Only a leader of 0.3.0 writes and reads them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ancestors: Vec<Epoch>,
-    /// The epoch and revision that each of the last starts began with, oldest first. Only snapshots carry it,
-    /// and nodes before 0.5.0 drop it.
+    /// The epoch and revision that each of the last starts began with, oldest first. Only snapshots carry it.
+    /// Directories before 0.5.0 have none.
     #[serde(default, rename = "lineage_1", skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<(Epoch, u64)>,
     /// The SHA-256 of the backup that the cluster began with, if it began with one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
-    /// Nodes of 2e27b1b drop it. They have no disk.
+    /// Absent in what a leader of 0.1.0 has recorded.
     #[serde(default)]
     pub disk: DiskTerms,
 }
@@ -116,13 +116,13 @@ pub(crate) struct PromiseRequest {
     /// Its cluster, once it knows that. A follower with data of another one rejects the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Incarnation>,
-    /// The same with its history. Leaders before 0.4.0 send none.
+    /// The same with its history. Journals before 0.4.0 have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
     /// Its `CLUSTER_NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Only say what is held, and promise nothing. It comes with [`Epoch::ZERO`], which nodes before 0.3.0 reject.
+    /// Only say what is held, and promise nothing. It comes with [`Epoch::ZERO`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inquiry: bool,
 }
@@ -143,16 +143,16 @@ pub(crate) struct PromiseReply {
     pub promised: Epoch,
     /// Its last complete state; `None` from a blank follower.
     pub complete: Option<CompleteState>,
-    /// That state has no version above this one. Older versions do not send it.
+    /// That state has no version above this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub highest_version: Option<Version>,
     /// It has a store that this leader must not use. So it may have acknowledged writes under its present name, although it is blank.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withholds: bool,
-    /// Of the keys that expire in that state. Older versions do not send it.
+    /// Of the keys that expire in that state.
     #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
     pub ages: AgeReport,
-    /// From the last heartbeat, if that was of the epoch of that state. Older versions do not send it.
+    /// From the last heartbeat, if that was of the epoch of that state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graces: Option<GraceReport>,
 }
@@ -167,7 +167,7 @@ pub(crate) struct CompleteState {
     pub memberships: Vec<Membership>,
     /// Every version up to this one is held.
     pub applied_through: Version,
-    /// No tombstone above this version was dropped from it. `None` if that is not known, as from nodes of earlier versions.
+    /// No tombstone above this version was dropped from it. `None` if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forgotten_through: Option<Version>,
     /// It was loaded after an unclean stop, and may lack what the follower acknowledged from memory.
@@ -197,7 +197,7 @@ pub(crate) struct ReplicateRequest {
     pub header: Header,
     /// The oldest version in the leader's backlog: tombstones below it may be dropped.
     pub floor: Version,
-    /// No version up to this one can vanish, whoever leads next. Older versions do not send it.
+    /// No version up to this one can vanish, whoever leads next.
     #[serde(default)]
     pub stable: Version,
     /// The groups of several entries among them, in the order of the entries.
@@ -238,12 +238,12 @@ pub(crate) struct HeartbeatRequest {
     pub membership: Membership,
     /// The oldest version in the leader's backlog.
     pub floor: Version,
-    /// No version up to this one can vanish, whoever leads next. Older versions do not send it.
+    /// No version up to this one can vanish, whoever leads next.
     #[serde(default)]
     pub stable: Version,
     /// The leader serves: memberships of earlier epochs need no longer be honoured.
     pub serving: bool,
-    /// For the next leader. Older versions do not send it.
+    /// For the next leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graces: Option<GraceReport>,
 }
@@ -306,10 +306,10 @@ pub(crate) enum SnapshotPart {
         count: u64,
         /// [`crate::store::Checksum`] over all entries of all pages, in order.
         checksum: u32,
-        /// No tombstone above this version is missing in them. `None` from leaders of earlier versions.
+        /// No tombstone above this version is missing in them. `None` if that is not known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         forgotten_through: Option<Version>,
-        /// Of the keys that expire. Older versions do not send it.
+        /// Of the keys that expire.
         #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
         ages: AgeReport,
     },
@@ -369,7 +369,7 @@ pub(crate) struct PeekReply {
     pub incarnation: Incarnation,
     /// The epoch in which its store was last complete.
     pub data_epoch: Epoch,
-    /// The id of that epoch's history. Nodes before 0.4.0 send none.
+    /// The id of that epoch's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<Incarnation>,
     /// [`follower_list_id`] of that epoch.

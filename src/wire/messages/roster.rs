@@ -52,7 +52,7 @@ pub(crate) struct Origin {
     /// The epoch that began this history with a forced recovery; `None` in the cluster's first history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_accepted_in: Option<Epoch>,
-    /// The epoch that the operator named then. Nodes before 0.4.0 drop it.
+    /// The epoch that the operator named then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub given_up: Option<Epoch>,
 }

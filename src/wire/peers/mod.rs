@@ -1,8 +1,8 @@
 //! Messages to peers over HTTP/1.1. This module knows addresses and connections, but not what a message means.
 //!
 //! Every message begins as a POST by reqwest ([`post`]). The routes that carry writes offer to turn their connection into a stream, and
-//! use that while it lasts ([`streams`]). A silent peer gets fewer messages ([`backoff`]), and one of another version only those that it
-//! reads correctly ([`negotiation`]).
+//! use that while it lasts ([`streams`]). A silent peer gets fewer messages ([`backoff`]), and an incompatible one only those that
+//! store nothing ([`negotiation`]).
 //!
 //! The peer may have closed a kept connection meanwhile. The message is then sent again, even if the peer has received it: every message
 //! may arrive more than once. Only forwarded writes are repeated by their sender, which counts the attempts.
@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Client, RequestBuilder, StatusCode};
@@ -33,8 +33,8 @@ use super::Token;
 use super::client::{Addresses, CONNECT_TIMEOUT, Credentials, builder};
 use super::transport::stream::FRAME_BYTES_MAX;
 use super::{
-    ADDRESS_HEADER, BUILD_HEADER, Build, CallError, Cause, ClientUrls, MARK_HEADER, PART_HEADER, Part,
-    Payload, PeerError, PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
+    ADDRESS_HEADER, BUILD_HEADER, Build, Cause, ClientUrls, MARK_HEADER, PART_HEADER, Part, Payload,
+    PeerError, PeerPath, PeerResponse, PeerUrl, STREAM_PROTOCOL, Transport, Versions, transfer_time,
 };
 use crate::net::Resolver;
 use crate::security::Security;
@@ -182,16 +182,6 @@ impl Transport for HttpTransport {
     }
 
     fn post(
-        &self,
-        to: &PeerUrl,
-        path: PeerPath,
-        body: Payload,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
-        self.post_typed(to, path, body, deadline).err_into().boxed()
-    }
-
-    fn post_typed(
         &self,
         to: &PeerUrl,
         path: PeerPath,
@@ -405,11 +395,6 @@ impl Peer {
                 );
                 Err(Broken::Lost("a proxy has rejected the message as too large".into()))
             }
-            // A node that does not know parts. The proxy's limit may have been raised for it by the next message.
-            (415, _) => {
-                self.part_bytes.store(usize::MAX, Ordering::Relaxed);
-                Ok(response)
-            }
             (status @ 400.., None) if is_offer => {
                 Err(Broken::Lost(format!("status {status} to the offer of a stream, without a peer's mark")))
             }
@@ -429,7 +414,7 @@ impl Peer {
             let request =
                 self.request(path, scheme)?.header(PART_HEADER, Part { message, offset, total }.to_string());
             let part = body.slice(offset..total.min(offset + part_bytes));
-            // Not JSON, so that a node which does not know parts rejects it unread.
+            // A part is no JSON text by itself.
             let response = post::send(request, "application/octet-stream", part, progress).await?;
             let response = post::read(response, &self.settings, progress).await?;
             if response.status != StatusCode::ACCEPTED {

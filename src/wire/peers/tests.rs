@@ -55,7 +55,11 @@ async fn hear(stream: &mut TcpStream, end: &str) -> String {
 }
 
 async fn say(stream: &mut TcpStream, status: &str, body: &str) {
-    say_with(stream, status, "quorate-peer: 7/c\r\n", body).await;
+    say_with(stream, status, &format!("quorate-peer: 7/c\r\n{}", build_header()), body).await;
+}
+
+fn build_header() -> String {
+    format!("{BUILD_HEADER}: {}\r\n", serde_json::to_string(&Build::own()).unwrap())
 }
 
 async fn say_with(stream: &mut TcpStream, status: &str, headers: &str, body: &str) {
@@ -68,12 +72,7 @@ async fn say_with(stream: &mut TcpStream, status: &str, headers: &str, body: &st
 async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
     let (peer, transport) = (Played::listen().await, transport(Some("secret")));
     let post = |body: &'static str| {
-        transport.post_typed(
-            &peer.url,
-            PeerPath::Replicate,
-            Bytes::from_static(body.as_bytes()).into(),
-            TIME_LIMIT,
-        )
+        transport.post(&peer.url, PeerPath::Replicate, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
     };
     let played = async {
         let mut first = peer.accept().await;
@@ -101,9 +100,8 @@ async fn a_connection_is_kept_and_one_that_was_closed_is_replaced() {
 #[tokio::test]
 async fn what_is_no_answer_is_told_from_a_refusal() {
     let (peer, transport) = (Played::listen().await, transport(None));
-    let post = |deadline| {
-        transport.post_typed(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline)
-    };
+    let post =
+        |deadline| transport.post(&peer.url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), deadline);
     let played = async {
         let mut stream = peer.accept().await;
         hear(&mut stream, "x").await;
@@ -149,10 +147,8 @@ async fn what_is_no_answer_is_told_from_a_refusal() {
     };
     tokio::join!(played, posted);
     drop(peer.listener);
-    let nobody = transport
-        .post_typed(&peer.url, PeerPath::Heartbeat, Bytes::new().into(), TIME_LIMIT)
-        .await
-        .unwrap_err();
+    let nobody =
+        transport.post(&peer.url, PeerPath::Heartbeat, Bytes::new().into(), TIME_LIMIT).await.unwrap_err();
     assert!(
         matches!(&nobody, PeerError::NotSent(reason) if reason.kind == Some(CauseKind::ConnectionRefused)),
         "{nobody}"
@@ -166,7 +162,7 @@ async fn a_message_that_may_have_arrived_is_sent_again_once() {
     for path in [PeerPath::RaftAppend, PeerPath::RaftWrite] {
         let (peer, transport) = (Played::listen().await, transport(None));
         let post = |body: &'static str| {
-            transport.post_typed(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
+            transport.post(&peer.url, path, Bytes::from_static(body.as_bytes()).into(), TIME_LIMIT)
         };
         let played = async {
             let mut stream = peer.accept().await;
@@ -199,7 +195,7 @@ async fn a_dead_idle_connection_is_noticed_before_a_write() {
     let (peer, transport) = (Played::listen().await, transport(None));
     let post = |body: &'static str| {
         let body = Bytes::from_static(body.as_bytes());
-        transport.post_typed(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)
+        transport.post(&peer.url, PeerPath::RaftWrite, body.into(), TIME_LIMIT)
     };
     let played = async {
         let mut stream = peer.accept().await;
@@ -230,23 +226,25 @@ async fn a_write_is_not_the_first_message_to_a_member_of_unknown_version() {
     let played = async {
         let mut stream = peer.accept().await;
         let heard = hear(&mut stream, "}").await;
-        // Protocol 1 has no route for greetings, and marks no response.
-        say_with(&mut stream, "404 Not Found", "", r#"{"node_id":"old","error":"not_found"}"#).await;
+        // It has a mark, and names no build.
+        say_with(&mut stream, "400 Bad Request", "quorate-peer: 7/c\r\n", "{}").await;
         heard
     };
     let write = Bytes::from_static(br#"{"key":"k"}"#);
     let (heard, result) =
-        tokio::join!(played, transport.post_typed(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
+        tokio::join!(played, transport.post(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
     assert!(heard.starts_with("POST /raft/hello "), "{heard}");
-    assert!(matches!(result, Err(PeerError::Refused(refusal)) if refusal.message.contains("protocol 1")));
+    assert!(matches!(result, Err(PeerError::Refused(refusal)) if refusal.is_version_conflict()));
 }
 
-const SWITCHING: &[u8] =
-    b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n\r\n";
+fn switching() -> Vec<u8> {
+    let upgrade = "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n";
+    format!("{upgrade}{}\r\n", build_header()).into()
+}
 
 async fn replicate(transport: &HttpTransport, url: &PeerUrl, body: &str) -> Result<Bytes, PeerError> {
     let body = Bytes::from(body.to_owned()).into();
-    transport.post_typed(url, PeerPath::Replicate, body, TIME_LIMIT).await?.of(Addressee::Node(7))
+    transport.post(url, PeerPath::Replicate, body, TIME_LIMIT).await?.of(Addressee::Node(7))
 }
 
 #[tokio::test]
@@ -257,7 +255,7 @@ async fn a_message_on_a_stream_that_breaks_is_posted_and_opens_the_next_one() {
         for (first, next) in [("one", "two"), ("two", "three")] {
             let mut connection = peer.accept().await;
             assert!(hear(&mut connection, first).await.contains("upgrade: quorate-stream/1\r\n"));
-            connection.write_all(SWITCHING).await.unwrap();
+            connection.write_all(&switching()).await.unwrap();
             let mut stream = PeerStream::new(connection, 1_000);
             stream.send_reply(200, &mark, first.as_bytes()).await.unwrap();
             assert_eq!(stream.receive().await.unwrap(), next);
@@ -278,7 +276,9 @@ async fn a_message_on_a_stream_that_breaks_is_posted_and_opens_the_next_one() {
 
 #[tokio::test]
 async fn a_proxy_that_rejects_or_breaks_an_upgrade_gets_a_plain_post() {
-    for response in [SWITCHING, b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"] {
+    for response in
+        [&*switching(), b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"]
+    {
         let (peer, transport) = (Played::listen().await, transport(None));
         let played = async {
             loop {
@@ -344,12 +344,7 @@ async fn a_name_is_reached_in_spite_of_a_slow_lookup_and_a_silent_first_address(
         }
     };
     let beat = || {
-        transport.post_typed(
-            &url,
-            PeerPath::Heartbeat,
-            Bytes::from_static(b"x").into(),
-            Duration::from_millis(300),
-        )
+        transport.post(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), Duration::from_millis(300))
     };
     let reached = async {
         let first = beat().await.unwrap_err();
@@ -370,10 +365,11 @@ async fn respond_as(node: u64, listener: TcpListener) {
         connections.spawn(async move {
             while connection.peek(&mut [0]).await.is_ok_and(|count| count > 0) {
                 if !hear(&mut connection, "\r\n\r\nx").await.contains("upgrade") {
-                    say_with(&mut connection, "200 OK", &format!("quorate-peer: {node}/\r\n"), "{}").await;
+                    let headers = format!("quorate-peer: {node}/\r\n{}", build_header());
+                    say_with(&mut connection, "200 OK", &headers, "{}").await;
                     continue;
                 }
-                connection.write_all(SWITCHING).await.unwrap();
+                connection.write_all(&switching()).await.unwrap();
                 let mut stream = PeerStream::new(connection, 1_000);
                 let mark = PeerMark { node, cluster: String::new() };
                 while stream.send_reply(200, &mark, b"{}").await.is_ok() && stream.receive().await.is_ok() {
@@ -398,7 +394,7 @@ async fn connections_leave_an_address_that_has_passed_to_another_node() {
     let transport = HttpTransport::new(TransportSettings { resolver, ..settings() }).unwrap();
     let url = PeerUrl::parse(&format!("peer.test:{port}")).unwrap();
     let reach = async |path, node| {
-        let post = || transport.post_typed(&url, path, Bytes::from_static(b"x").into(), TIME_LIMIT);
+        let post = || transport.post(&url, path, Bytes::from_static(b"x").into(), TIME_LIMIT);
         while post().await.unwrap().mark.node != node {}
     };
     let moved = async {
@@ -424,11 +420,11 @@ async fn a_name_that_is_gone_keeps_the_connection_to_its_node_and_gives_a_strang
     let transport =
         HttpTransport::new(TransportSettings { resolver: resolver.clone(), ..settings() }).unwrap();
     let url = PeerUrl::parse(&peer.url.as_str().replace("127.0.0.1", "peer.test")).unwrap();
-    let beat =
-        || transport.post_typed(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), TIME_LIMIT);
+    let beat = || transport.post(&url, PeerPath::Heartbeat, Bytes::from_static(b"x").into(), TIME_LIMIT);
     let played = async {
         let mut connection = peer.accept().await;
-        for headers in ["quorate-peer: 7/c\r\n", "quorate-peer: 7/c\r\n", "server: stranger\r\n"] {
+        let of_peer = format!("quorate-peer: 7/c\r\n{}", build_header());
+        for headers in [&of_peer, &of_peer, "server: stranger\r\n"] {
             hear(&mut connection, "\r\n\r\nx").await;
             say_with(&mut connection, "200 OK", headers, "{}").await;
         }

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::units::format_duration;
-use crate::wire::{CallError, Payload, PeerError, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
+use crate::wire::{Payload, PeerError, PeerPath, PeerResponse, PeerUrl, Transport, Versions};
 
 /// The direction that is cut off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,19 +170,9 @@ impl Transport for FaultyTransport {
         path: PeerPath,
         body: Payload,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
-        self.post_typed(to, path, body, deadline).err_into().boxed()
-    }
-
-    fn post_typed(
-        &self,
-        to: &PeerUrl,
-        path: PeerPath,
-        body: Payload,
-        deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let Some((fault, mut changed)) = self.faults.watched(to) else {
-            return self.inner.post_typed(to, path, body, deadline);
+            return self.inner.post(to, path, body, deadline);
         };
         let fate = fault.draw(&mut fastrand::Rng::new());
         let delay = if self.holds_back { fate.delay } else { Duration::ZERO };
@@ -198,7 +188,7 @@ impl Transport for FaultyTransport {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
                 return Err(PeerError::NoResponse("an injected fault dropped the message".into()));
             }
-            let answer = inner.post_typed(&to, path, body, deadline).await;
+            let answer = inner.post(&to, path, body, deadline).await;
             if fate.is_reply_lost {
                 let _ = timeout_at(gives_up_at, changed.changed()).await;
                 return Err(PeerError::NoResponse("an injected fault dropped the response".into()));
@@ -240,7 +230,7 @@ mod tests {
             _: PeerPath,
             body: Payload,
             _: Duration,
-        ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
             async { PeerResponse::read(true, 200, None, body.into_bytes()) }.boxed()
         }
     }

@@ -8,8 +8,8 @@
 //!   ◀── reply …
 //! ```
 //!
-//! The offer travels with a message, so it costs no round trip: an older node, or a proxy that drops the header, responds as to any
-//! POST. The token and the builds are checked once, for that request. Numbers are big-endian.
+//! The offer travels with a message, so it costs no round trip: if the receiver declines, or a proxy drops the header,
+//! the response is that of any POST. The token and the builds are checked once, for that request. Numbers are big-endian.
 
 use std::io::{self, ErrorKind};
 

@@ -14,6 +14,7 @@ use crate::support::command::run_as_admin;
 use crate::support::files::Folder;
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process, TIME_LIMIT, knob, until};
+use crate::support::raw::post_as_peer;
 use crate::support::raw::send_with_key;
 use crate::support::turns;
 
@@ -529,10 +530,9 @@ fn a_lost_quorum_is_recovered_from_the_better_survivor() {
 /// What the new cluster says to a message of the old one.
 fn leftover_log(url: &str, cluster_id: &str) -> String {
     let addr: SocketAddr = url.trim_start_matches("http://").parse().unwrap();
-    let message = json!({"header": {"cluster_id": cluster_id, "from": 3, "to": 1}, "body": {}});
-    let mut client = Client::new(addr, TIME_LIMIT);
-    let answer = client.send("POST", "/raft/read_index", Some(&message.to_string()));
-    answer.map_or_else(|silence| silence.to_string(), |answer| answer.body.to_string())
+    let header = json!({"cluster_id": cluster_id, "from": 3, "to": 1});
+    let sender = json!({"url": "http://127.0.0.1:1", "start": {"number": 1, "id": 1}});
+    post_as_peer(addr, "/raft/read_index", &json!({"header": header, "sender": sender, "body": {}})).body
 }
 
 /// A large store: what a backup adds to the node, and to the time that writers wait. `BACKUP_MB=1000` for the real size.

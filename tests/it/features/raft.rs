@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::json_text;
 use crate::support::members::Members;
 use crate::support::processes::{Answer, Client, Process, Silence, TIME_LIMIT, say, until};
+use crate::support::raw::post_as_peer;
 use crate::support::raw::send_with_key;
 use crate::support::{size, turns};
 
@@ -418,21 +419,24 @@ fn a_folder_of_another_cluster_is_refused_both_ways() {
     one.nodes[0].set("PEERS", &url);
     one.restart(&[0]);
     one.nodes[0].wait_ready();
+    let url = "http://127.0.0.1:1";
+    let start = json!({"number": 1, "id": 1});
     let join = |cluster_id: Value| {
         let body =
-            json!({"cluster_id": cluster_id, "storage_id": 5, "node_id": "x", "url": "http://127.0.0.1:1"});
-        two.nodes[0].post("/raft/join", &body).unwrap()
+            json!({"cluster_id": cluster_id, "storage_id": 5, "node_id": "x", "url": url, "start": start});
+        post_as_peer(two.nodes[0].addr(), "/raft/join", &body)
     };
     let health = one.nodes[0].health();
     let answer = join(health["cluster_id"].clone());
-    assert_eq!((answer.status, &answer.body["error"]), (409, &json!("wrong_cluster")), "{answer:?}");
+    assert_eq!((answer.status, &answer.json()["error"]), (409, &json!("wrong_cluster")), "{answer:?}");
     for (cluster_id, to) in [("another", json!(1)), ("own", json!(7))] {
         let own = two.nodes[0].health();
         let cluster_id = if cluster_id == "own" { own["cluster_id"].clone() } else { json!(cluster_id) };
         let to = if cluster_id == own["cluster_id"] { to } else { own["storage_id"].clone() };
-        let message = json!({"header": {"cluster_id": cluster_id, "from": 3, "to": to}, "body": {}});
-        let answer = two.nodes[0].post("/raft/read_index", &message).unwrap();
-        assert_eq!((answer.status, &answer.body["error"]), (409, &json!("wrong_cluster")), "{answer:?}");
+        let header = json!({"cluster_id": cluster_id, "from": 3, "to": to});
+        let message = json!({"header": header, "sender": {"url": url, "start": start}, "body": {}});
+        let answer = post_as_peer(two.nodes[0].addr(), "/raft/read_index", &message);
+        assert_eq!((answer.status, &answer.json()["error"]), (409, &json!("wrong_cluster")), "{answer:?}");
     }
     assert_eq!(two.nodes[0].health()["term"], 1, "nothing was changed");
     two.kill(&[0]);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, PROGRAM, Process, TIME_LIMIT, until};
+use crate::support::raw::post_as_peer;
 
 /// The test sends messages as a leader does. A busy machine must not make a node count as down.
 const SETTINGS: [(&str, &str); 3] =
@@ -70,7 +71,7 @@ pub(crate) fn write_with_fault(cluster: &Cluster, followers: &[usize], mut wrong
     let version = leader["version"].as_u64().unwrap() + 1;
     wrong["version"] = version.into();
     for follower in followers.iter().map(|nth| &cluster.nodes[*nth]) {
-        let to = &follower.post("/peek", &json!({"key": "balance"})).unwrap().body["incarnation"];
+        let to = &post_as_peer(follower.addr(), "/peek", &json!({"key": "balance"})).json()["incarnation"];
         let message = json!({"header": {"epoch": leader["epoch"], "to": to}, "floor": 0, "entries": [wrong]});
         let response = follower.post("/replicate", &message).unwrap();
         assert_eq!(response.status, 200, "{response:?}");
@@ -141,7 +142,7 @@ fn a_follower_that_differs_rejects_clients_until_it_is_restarted() {
             &["/read?key=balance", "/kv/balance", "/data", "/watch?prefix=k", "/backup", "/ready"],
         );
         assert_eq!(
-            faulty.post("/peek", &json!({"key": "balance"})).unwrap().status,
+            post_as_peer(faulty.addr(), "/peek", &json!({"key": "balance"})).status,
             503,
             "for a quorum read"
         );

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use crate::support::in_process::InProcess;
 use crate::support::members::Members;
 use crate::support::processes::{self, Process};
-use crate::support::raw::{Raw, raw, read_answer};
+use crate::support::raw::{AS_PEER, Raw, raw, read_answer};
 
 const TOKEN: &str = "secret";
 const PEEK: &str = r#"{"key":"k"}"#;
@@ -23,7 +23,8 @@ async fn cluster() -> InProcess {
 }
 
 fn message(token: &str, path: &str, headers: &str, body: &str) -> Vec<u8> {
-    let head = format!("POST {path} HTTP/1.1\r\nhost: x\r\n{headers}authorization: Bearer {token}\r\n");
+    let head =
+        format!("POST {path} HTTP/1.1\r\nhost: x\r\n{headers}{AS_PEER}authorization: Bearer {token}\r\n");
     format!("{head}content-length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 

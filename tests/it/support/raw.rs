@@ -9,6 +9,10 @@ use tokio::net::TcpStream;
 
 use super::processes::{Process, TIME_LIMIT};
 
+/// The header with which a test passes for a node, of the oldest release that is accepted.
+pub(crate) const AS_PEER: &str =
+    "quorate-build: {\"version\":\"0.10.0\",\"protocol\":3,\"protocol_min\":2,\"features\":[]}\r\n";
+
 /// An answer read from a bare socket.
 #[derive(Debug)]
 pub(crate) struct Raw {
@@ -80,6 +84,12 @@ pub(crate) fn exchange(addr: SocketAddr, line: &str, headers: &str, body: impl A
     stream.read_to_string(&mut text).unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     Raw { status: head[9..12].parse().unwrap(), head: head.to_ascii_lowercase(), body: body.to_owned() }
+}
+
+/// Posts a message as another node does, without a token.
+pub(crate) fn post_as_peer(addr: SocketAddr, path: &str, message: &Value) -> Raw {
+    let headers = format!("content-type: application/json\r\n{AS_PEER}");
+    exchange(addr, &format!("POST {path}"), &headers, message.to_string())
 }
 
 /// Sends a request with an `Idempotency-Key`, on a connection of its own.

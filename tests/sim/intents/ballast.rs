@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::store::{Change, Intent, Key, Transaction};
+use quorate::store::consul::{Op, Verb};
+use quorate::store::{Change, Key, Transaction};
 use tokio::time::Instant;
 
 use super::client::{Reply, change_all, expiring};
@@ -45,6 +46,6 @@ pub async fn fill(client: &Client<'_>) -> Option<()> {
 
 /// Returns true once the keys of all scenarios have expired.
 pub async fn is_gone(client: &Client<'_>) -> Option<bool> {
-    let is_empty = Intent::CountKeys(vec![(EXPIRING.to_owned(), 0)], Transaction::default());
-    Some(client.send(is_empty).await.done_even_if_full()?.succeeded)
+    let list = Op { verb: Verb::GetTree, key: EXPIRING.into(), ..Op::default() };
+    Some(client.report(vec![list]).await?.results.is_empty())
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate::replication::outcome::{Committed, Request, WriteFailure};
+use quorate::store::consul::{Op, Report};
 use quorate::store::{
     Action, Change, Intent, Key, RetryKey, Transaction, TransactionOp, TransactionOutcome, TransactionResult,
     Ttl, Value,
@@ -78,6 +79,11 @@ impl<'a> Client<'a> {
         Some(read.done_even_if_full()?.results.clone())
     }
 
+    /// The leader's report on operations of Consul's API, which a retry between members may lose.
+    pub async fn report(&self, ops: Vec<Op>) -> Option<Box<Report>> {
+        self.cluster.submit(Request::new(Intent::Consul(ops))).await?.ok()?.report
+    }
+
     /// Sends two requests at about the same time, so that either may be first, or both share a commit.
     pub async fn race(&self, one: impl Into<Action>, other: impl Into<Action>) -> (Reply, Reply) {
         let send = |action: Action| async move {
@@ -130,7 +136,6 @@ impl<'a> Client<'a> {
             Intent::RequireLeases(..) => "RequireLeases replayed",
             Intent::CompareBytes(..) => "CompareBytes replayed",
             Intent::KeepTtl(..) => "KeepTtl replayed",
-            Intent::CountKeys(..) => "CountKeys replayed",
             Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => {
                 unreachable!("it has no key")
             }

@@ -56,7 +56,7 @@ impl Claims {
     }
 }
 
-/// The names are so long that a session's record lists only two: see [`super::Workload::max_body_bytes`].
+/// The names are so long that a session's end takes several steps: see [`super::Workload::max_body_bytes`].
 fn keys() -> Vec<Key> {
     (0..LOCKS).map(|nth| format!("{LASTING}lock/{nth:030}").into()).collect()
 }
@@ -169,9 +169,8 @@ pub async fn audit(client: &Client<'_>) -> Option<usize> {
     let read = client.read(&[keys(), ids.iter().map(|id| id.key()).collect()].concat()).await?;
     let (held_by, records) = (holders(&read[..LOCKS]), &read[LOCKS..]);
     for (id, record) in ids.iter().zip(records).filter(|(id, _)| held_by.contains(id)) {
-        let record = record.value.as_ref().unwrap_or_else(|| panic!("{id} has ended, and holds a lock"));
-        let is_listed = record.as_str().contains(r#""format":1"#);
-        client.count(if is_listed { "sessions of format 1" } else { "sessions of format 2" });
+        assert!(record.value.is_some(), "{id} has ended, and holds a lock");
+        client.count("holders seen");
     }
     Some(held_by.len())
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | [`locks`] | `Consul`, `RenewSession`, `EndSession` | a lock has one holder, and an ended session none |
 //! | [`register`] | `Consul`, `CompareBytes` | compare-and-swaps form one chain |
-//! | [`prefixes`] | `DeletePrefix`, `CountKeys`, `Consul` | a delete takes the keys at its position |
+//! | [`prefixes`] | `DeletePrefix`, `Consul` | a delete takes the keys at its position |
 //! | [`leased`] | `RequireLeases` | no key outlives its lease |
 //! | [`kept`] | `KeepTtl` | a key keeps its expiry or lease |
 //! | [`ballast`] | | a full store loses nothing |
@@ -45,14 +45,12 @@ pub const MUST_HAPPEN: [&str; 28] = [
     "sessions expired",
     "sessions destroyed",
     "sessions that end in several steps",
-    "sessions of format 1",
-    "sessions of format 2",
+    "holders seen",
     "swaps by index",
     "swaps by bytes",
     "swaps that lost",
     "swaps of unknown outcome seen",
     "deleted prefixes seen",
-    "prefixes with another count",
     "writes within their lease",
     "writes after their lease",
     "leases kept",
@@ -60,7 +58,6 @@ pub const MUST_HAPPEN: [&str; 28] = [
     "KeepTtl replayed",
     "idempotent retries",
     "DeletePrefix replayed",
-    "CountKeys replayed",
     "RequireLeases replayed",
     "CompareBytes replayed",
     "full stores read back",
@@ -97,7 +94,7 @@ impl Workload {
         }
     }
 
-    /// With the small one, a session of three locks changes to format 2, and ends in several steps.
+    /// With the small one, a session of three locks ends in several steps.
     pub fn max_body_bytes(self) -> usize {
         if self == Workload::Plain { Limits::default().max_body_bytes } else { 1 << 10 }
     }

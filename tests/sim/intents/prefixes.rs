@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::store::consul::{Op, Verb};
-use quorate::store::{Change, Intent, Key, Transaction};
+use quorate::store::{Intent, Key};
 use tokio::time::Instant;
 
 use super::client::{change_all, expiring};
@@ -20,34 +20,20 @@ pub async fn delete(client: &Client<'_>) -> Option<()> {
     let expires_at = Instant::now() + TTL;
     let are_written = client.send(change_all(&keys[..2], expiring(TTL))).await.done().is_some();
     let retry = client.maybe_retry_key();
-    let intent = match client.draw(|rng| rng.u8(..5)) {
+    let intent = match client.draw(|rng| rng.u8(..3)) {
         0 => {
             Intent::Consul(vec![Op { verb: Verb::DeleteTree, key: prefix.as_str().into(), ..Op::default() }])
         }
-        // A tree delete as a member of 0.3.0 forwards it.
-        1 | 2 => {
-            let delete = Transaction { retry, ..change_all(&keys, Change::DELETE) };
-            Intent::CountKeys(vec![(prefix.clone(), 2)], delete)
-        }
         _ => Intent::DeletePrefix { prefix: prefix.clone(), retry },
     };
-    let is_counted = matches!(intent, Intent::CountKeys(..));
     let (raced, deleted) = client.race(change_all(&keys[2..], expiring(TTL)), intent).await;
     let deleted = deleted.done_even_if_full()?;
     if let Some(raced) = raced.done().filter(|_| are_written && Instant::now() < expires_at) {
         let held = 2 + usize::from(raced.version <= deleted.version);
         let count = deleted.results.iter().filter(|key| key.version > 0).count();
-        assert_eq!(
-            count,
-            if is_counted && held != 2 { 0 } else { held },
-            "{prefix}: {deleted:?} and {raced:?}"
-        );
+        assert_eq!(count, held, "{prefix}: {deleted:?} and {raced:?}");
     }
-    if !deleted.succeeded {
-        assert!(is_counted, "{prefix} was not resolved");
-        client.count("prefixes with another count");
-        return None;
-    }
+    assert!(deleted.succeeded, "{prefix} was not resolved");
     let left = client.read(&keys).await?;
     let has_survived = left.iter().any(|key| (1..=deleted.version).contains(&key.version));
     assert!(!has_survived, "{prefix} was deleted at version {}, and has {left:?}", deleted.version);

@@ -71,7 +71,7 @@ impl Call {
         let read = async {
             let store = replication.own_store()?;
             let draft = Draft::new(&store, store.highest_version());
-            let (_, report) = plan(ops, &draft, group_limits(&self.api.limits, &|| false));
+            let (_, report) = plan(ops, &draft, group_limits(&self.api.limits));
             Ok::<_, ApiError>((store.highest_version() == draft.version()).then_some(report))
         };
         Ok(replication.list_with(Reads::All, replication.linearizable().into(), read).await?)

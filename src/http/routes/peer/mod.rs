@@ -28,11 +28,9 @@ const BUILD: HeaderName = HeaderName::from_static(BUILD_HEADER);
 /// Handles a POST.
 pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) -> Response {
     // An incompatible sender is rejected before anything is recorded of it.
-    let knows_cluster_names = match check_build(&api, path, request.headers()) {
-        Ok(build) => build.is_some_and(|build| build.knows_cluster_names()),
-        Err(failure) => return sign(&api, api.refuse(request, failure).await),
-    };
-    let names_build = request.headers().contains_key(BUILD);
+    if let Err(failure) = check_build(&api, path, request.headers()) {
+        return sign(&api, api.refuse(request, failure).await);
+    }
     if let Some(address) = request.headers().get(ADDRESS) {
         api.client_urls.record_sender(address.as_bytes());
     }
@@ -44,49 +42,12 @@ pub(crate) async fn handle(api: Arc<Api>, path: PeerPath, mut request: Request) 
     // A whole message gets its reply on a stream if the sender offers one, and otherwise in the response.
     let response = match (read_message(&api, request).await, offer) {
         (Ok(Some(message)), Some(offer)) => Ok(stream::accept(&api, (path, generation), offer, message)),
-        (Ok(Some(message)), None) => {
-            let reply = if knows_cluster_names {
-                reply(&api, path, message).await
-            } else {
-                // In a box: its future would make that of every message larger.
-                Box::pin(reply_to_old_release(&api, path, message, names_build)).await
-            };
-            reply.map(|reply| json(reply.into()))
-        }
+        (Ok(Some(message)), None) => reply(&api, path, message).await.map(|reply| json(reply.into())),
         (Ok(None), _) => Ok(StatusCode::ACCEPTED.into_response()),
         (Err(failure), _) => Err(failure),
     };
 
     sign(&api, response.into_response())
-}
-
-/// Handles a message from a release before 0.4.0. A sender that does not name its build counts as 0.1.0.
-async fn reply_to_old_release(
-    api: &Api,
-    path: PeerPath,
-    message: Bytes,
-    names_build: bool,
-) -> Result<Bytes, ApiError> {
-    let own_name = api.replication.cluster_name();
-    let message = own_name.and_then(|name| with_cluster_name(path, &message, name)).unwrap_or(message);
-
-    if names_build {
-        return reply(api, path, message).await;
-    }
-    Ok(api.replication.handle_unnamed(path, message).await?)
-}
-
-/// Adds `name` to a message that has a field for it. A release before 0.4.0 cannot send its `CLUSTER_NAME`,
-/// which may be set for another program on all nodes, so it passes for a node with the receiver's name.
-fn with_cluster_name(path: PeerPath, message: &[u8], name: &str) -> Option<Bytes> {
-    let field = match path {
-        PeerPath::Promise => "name",
-        PeerPath::RaftJoin | PeerPath::RaftInvite => "cluster_name",
-        _ => return None,
-    };
-    let mut fields: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(message).ok()?;
-    fields.entry(field).or_insert_with(|| name.into());
-    serde_json::to_vec(&fields).ok().map(Bytes::from)
 }
 
 /// Handles a message, however it came. One for `/replicate` goes on to `FollowerNode::replicate` in
@@ -115,16 +76,15 @@ async fn read_message(api: &Api, request: Request) -> Result<Option<Bytes>, ApiE
     }
 }
 
-/// Rejects a sender that names an incompatible build. Older releases and people with curl name none.
-fn check_build(api: &Api, path: PeerPath, headers: &HeaderMap) -> Result<Option<Build>, ApiError> {
-    let Some(header) = headers.get(BUILD) else { return Ok(None) };
-    let build = Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?;
-    api.replication.versions().check_sender(&build)?;
-    // A member of any release becomes ready only after this response, which holds one back that gets no entries.
-    if path == PeerPath::RaftReadIndex {
-        api.replication.versions().check_reader(&build)?;
-    }
-    Ok(Some(build))
+/// Rejects a sender of an incompatible build.
+fn check_build(api: &Api, path: PeerPath, headers: &HeaderMap) -> Result<(), ApiError> {
+    let build = match headers.get(BUILD) {
+        Some(header) => Build::from_header(header.as_bytes()).map_err(ApiError::invalid)?,
+        // The manual shows this route without the header. Its entries need a promise, which such a sender cannot get.
+        None if path == PeerPath::Replicate => return Ok(()),
+        None => Build::default(),
+    };
+    Ok(api.replication.versions().check_sender(&build)?)
 }
 
 /// Adds the mark, the build and the addresses of this node. Every answer to another node has them, even to a wrong token: without the mark the answer would not

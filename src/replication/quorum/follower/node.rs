@@ -63,8 +63,6 @@ struct FollowerCore {
     graces: Option<(Epoch, Graces)>,
     /// A whole snapshot has replaced the store, and may not be on disk yet.
     is_replaced: bool,
-    /// The epoch of a leader that was not told of a stale store.
-    hidden_from: Option<Epoch>,
 }
 
 impl FollowerNode {
@@ -85,7 +83,6 @@ impl FollowerNode {
                 stable: 0,
                 graces: None,
                 is_replaced: false,
-                hidden_from: None,
             }),
             changed: Notify::new(),
             waiting_reads,

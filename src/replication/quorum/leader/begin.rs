@@ -84,7 +84,6 @@ impl Shared {
         self.watches.replace_after(gap, self.watches.new_feed(core.version));
         self.key_history.begin_after(core.version);
         self.expirations.begin(&self.store, ages, Instant::now());
-        self.inherit_features();
         self.inherit_leftovers(core);
     }
 

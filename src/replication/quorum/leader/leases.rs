@@ -22,7 +22,6 @@ use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::reason::Reason;
 use crate::store::{Change, DeleteReason, Entry, Key, LeaseId, Version};
-use crate::wire::Feature;
 
 /// Ties in one group, at most. With their keys they are as many deletes as a prefix delete may have.
 const TIES_MAX: u64 = 16_384;
@@ -146,8 +145,6 @@ impl Shared {
             return Ok(None);
         }
 
-        let enabled = self.versions.enable(&[Feature::Transactions], &self.membership.followers);
-        enabled.map_err(|message| Unavailable::new(Reason::FollowersDown, message))?;
         self.check_admission(&core, Size::of(&entries), quorum, Durability::Memory)?;
 
         // It must not survive the writes that made these ties useless.

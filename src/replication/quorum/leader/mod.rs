@@ -10,7 +10,6 @@ mod capacity;
 mod contact;
 mod durability;
 mod expiry;
-mod features;
 mod leases;
 mod loss;
 mod members;

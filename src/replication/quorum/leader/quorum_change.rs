@@ -10,7 +10,6 @@ use super::wait::Waited;
 use super::{Core, Shared};
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
-use crate::wire::Feature;
 
 impl Shared {
     /// Changes W. The change goes on if the caller is cancelled.
@@ -31,7 +30,6 @@ impl Shared {
             return Ok(());
         }
 
-        self.enable(&[Feature::QuorumChange])?;
         let deadline = Instant::now() + self.settings.limits.write_timeout;
         let larger = before.max(quorum);
         self.begin_change(quorum, larger)?;

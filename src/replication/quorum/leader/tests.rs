@@ -27,7 +27,7 @@ use crate::store::{Change, DueChange, Entry, LeaseId, Operation, RetryKey, Ttl, 
 use crate::tasks::Tasks;
 use crate::timer::TokioTimers;
 use crate::wire::{
-    CallError, Faults, Member, Payload, PeerPath, PeerResponse, RefusalReason, Roster, Transport,
+    Faults, Member, Payload, PeerError, PeerPath, PeerResponse, RefusalReason, Roster, Transport,
 };
 
 /// Nobody answers.
@@ -40,10 +40,10 @@ impl Transport for Silence {
         _: PeerPath,
         _: Payload,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         async move {
             sleep(deadline).await;
-            Err(CallError::NoResponse("silence".into()))
+            Err(PeerError::NoResponse("silence".into()))
         }
         .boxed()
     }

@@ -19,7 +19,6 @@ use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure,
 use crate::replication::quorum::backlog::{BacklogEntry, Constraints, Size};
 use crate::replication::quorum::dependency::Dependency;
 use crate::store::{Action, Companion, Entry, Group, Operation, Version};
-use crate::wire::Feature;
 pub(super) use bookkeeping::serving_bits;
 use precondition::FailedPrecondition;
 use transaction::Source;
@@ -34,8 +33,6 @@ impl Shared {
         let options = WriteOptions { quorum: request.quorum, durability, is_traced: request.is_traced };
         match request.action {
             Action::Write(operation) => {
-                // Followers of an older release may lack a feature such as TTLs.
-                self.enable(Feature::of_change(&operation.key, &operation.change))?;
                 let written = self.write(operation, options).await?;
                 Ok(Committed { written, report: None })
             }

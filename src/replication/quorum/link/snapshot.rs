@@ -215,7 +215,7 @@ impl Link {
             let (url, sent_at, size) = (self.url(), Instant::now(), body.len());
             let timeout = tried.timeout(self.rpc_timeout(), size);
             let response =
-                self.shared.env.transport.post_typed(url, PeerPath::Snapshot, body.clone(), timeout).await;
+                self.shared.env.transport.post(url, PeerPath::Snapshot, body.clone(), timeout).await;
             match response
                 .and_then(|response| decode::<SnapshotReply>(&response.of(to)?).map_err(PeerError::Garbled))
             {

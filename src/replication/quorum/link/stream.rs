@@ -161,8 +161,7 @@ impl Link {
         let body = std::mem::take(&mut batch.body);
         let size = body.len();
         let sent_at = Instant::now();
-        let response =
-            self.shared.env.transport.post_typed(self.url(), PeerPath::Replicate, body, timeout).await;
+        let response = self.shared.env.transport.post(self.url(), PeerPath::Replicate, body, timeout).await;
 
         // Only the incarnation that the batch was meant for can acknowledge it.
         let reply = response

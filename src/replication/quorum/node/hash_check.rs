@@ -3,7 +3,7 @@
 use super::Side;
 use crate::address::PeerUrl;
 use crate::replication::hash_check::{
-    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica, understands,
+    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica,
 };
 use crate::replication::quorum::leader::Phase;
 use crate::wire::{Addressee, PeerPath, call};
@@ -57,7 +57,7 @@ impl Replica for Side {
 
     async fn ask(&self, to: &Participant, request: HashRequest) -> Option<HashReply> {
         let Side::Leader(shared) = self else { return None };
-        let url = PeerUrl::parse(&to.url).ok().filter(|url| understands(&shared.versions, url))?;
+        let url = PeerUrl::parse(&to.url).ok()?;
         let (request, timeout) = (PeekOrHash::from(request), shared.settings.limits.down_after());
         call(&*shared.env.transport, &url, Addressee::Node(to.id), PeerPath::Peek, &request, timeout)
             .await

@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Returns true if the newest record names one of `followers`, or another address of the same process.
-    pub(crate) fn shares_a_node(&self, followers: &[PeerUrl]) -> bool {
+    fn shares_a_node(&self, followers: &[PeerUrl]) -> bool {
         let node = |url| self.answers.get(url).map(|answer| answer.incarnation);
         newest(&self.answers).into_iter().flat_map(named_by).any(|named| {
             followers.iter().any(|url| url == named || node(url).is_some() && node(url) == node(named))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, Mismatch, Recovery};
+use super::{Mismatch, Recovery};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::quorum::progress::Progress;
@@ -88,13 +88,6 @@ impl<'a> Recovery<'a> {
                 return Ok(Vec::new());
             }
             Err(PeerError::Refused(refusal)) => match refusal.promised {
-                // A node before 0.3.0, which says what it holds only with a promise.
-                Some(_) if is_inquiry && refusal.reason == RefusalReason::StaleEpoch => {
-                    if self.may_ask_unseen(&url) {
-                        self.stages.insert(url.clone(), Stage::Promising);
-                        return Ok(vec![(url, false)]);
-                    }
-                }
                 Some(promised) if promised > self.epoch => {
                     self.note_progress(&url, Progress::alive);
                     self.outbids += 1;
@@ -138,20 +131,6 @@ impl<'a> Recovery<'a> {
         }
         self.answers.remove(&url);
         Ok(vec![(url, true)])
-    }
-
-    /// Returns true if a follower that takes no inquiry may be asked to promise. One outside of `FOLLOWERS` may have been named by a
-    /// foreign directory, until enough have responded to outvote that.
-    fn may_ask_unseen(&self, url: &PeerUrl) -> bool {
-        let followers = &self.shared.membership.followers;
-        let answered = followers.iter().filter(|url| self.answers.contains_key(url)).count();
-        let is_outvoted = answered * 2 > followers.len() && Instant::now() >= self.wait_until;
-        let has_disks = self.answers.values().any(|answer| answer.directory.is_some());
-        let is_named = || {
-            Cluster::of(&self.settings, self.answers.clone())
-                .is_ok_and(|cluster| cluster.asked.contains(url) && cluster.shares_a_node(followers))
-        };
-        followers.contains(url) || (!has_disks || answered == followers.len() || is_outvoted) && is_named()
     }
 
     /// Records what an answer, or none, says about one of the followers: for `/health`. The links begin again.

@@ -83,12 +83,8 @@ impl Recovery<'_> {
         let (body, mut tries) = (encode(&request), 1);
         loop {
             let deadline = self.shared.settings.limits.down_after() * self.pull_timeout_factor;
-            let answer = self
-                .shared
-                .env
-                .transport
-                .post_typed(url, PeerPath::Pull, body.clone().into(), deadline)
-                .await;
+            let answer =
+                self.shared.env.transport.post(url, PeerPath::Pull, body.clone().into(), deadline).await;
             match answer.and_then(|answer| answer.of(Addressee::Node(request.header.to.0))) {
                 Err(PeerError::NoResponse(_)) if tries < PULL_TRIES => tries += 1,
                 answer => return answer,

@@ -13,8 +13,8 @@ use crate::replication::quorum::recovery::tests::{PromiseResponse, membership};
 use crate::replication::status::NodeState;
 use crate::store::AgeReport;
 use crate::wire::{
-    CallError, Member, Payload, PeerError, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason,
-    Success, Transport,
+    Member, Payload, PeerError, PeerPath, PeerResponse, PromiseReply, Refusal, RefusalReason, Success,
+    Transport,
 };
 
 fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
@@ -188,14 +188,14 @@ impl Transport for OneRejects {
         _: PeerPath,
         _: Payload,
         _: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let (rejects, responses) = (*to == url(0), self.0.clone());
         Box::pin(async move {
             if !rejects {
                 sleep(Duration::from_millis(5)).await;
                 responses.fetch_add(1, Ordering::Relaxed);
             }
-            Err(CallError::Refused(Refusal::new(RefusalReason::Unavailable, "no")))
+            Err(PeerError::Refused(Refusal::new(RefusalReason::Unavailable, "no")))
         })
     }
 }

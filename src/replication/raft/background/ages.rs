@@ -40,10 +40,9 @@ const SAVES_PER_QUESTION: usize = 8;
 /// The pause before a member that has started looks again whether it has caught up.
 const START_PAUSE: Duration = Duration::from_millis(20);
 
-/// The response to a peek that wants ages. A member of 2e27b1b responds as to any peek, and so without ages.
+/// The response to a peek that wants ages.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgesReply {
-    #[serde(default)]
     pub ages: AgeReport,
 }
 

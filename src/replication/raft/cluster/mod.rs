@@ -344,23 +344,6 @@ impl Cluster {
         self.core.metrics().borrow_watched().membership_config.get_node(&storage_id).cloned()
     }
 
-    /// The addresses of the other members that must have a feature before it is used. Read replicas are left out, because one that is
-    /// down must block no write. One that lacks a feature in use is incompatible, and gets no entries.
-    pub(super) fn urls_of_voters_and_joiners(&self) -> Vec<PeerUrl> {
-        self.urls_of_others(|member| !self.is_replica(member.storage_id))
-    }
-
-    pub(super) fn urls_of_others(&self, counts: impl Fn(&MemberView) -> bool) -> Vec<PeerUrl> {
-        let others = self
-            .members()
-            .into_iter()
-            .filter(|member| member.storage_id != self.peers.storage_id && counts(member));
-        let url = |member: MemberView| {
-            self.peers.addresses.find(member.storage_id).or_else(|| PeerUrl::parse(&member.url).ok())
-        };
-        others.filter_map(url).collect()
-    }
-
     /// All members, by name.
     pub(super) fn members(&self) -> Vec<MemberView> {
         let metrics = self.core.metrics();

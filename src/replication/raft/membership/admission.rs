@@ -23,7 +23,7 @@ use crate::replication::raft::network::message::{InviteReply, InviteRequest, Joi
 use crate::replication::status::advice::remove_members;
 use crate::replication::status::{NodeState, NodeView, Role};
 use crate::tasks::Tasks;
-use crate::wire::{Build, NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
+use crate::wire::{NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
 
 /// Nodes that may wait to join. Further ones are not accepted, and ask again.
 pub(super) const JOIN_QUEUE_MAX: usize = 64;
@@ -83,15 +83,10 @@ impl Admission {
                 return Err(Refusal::new(RefusalReason::WrongCluster, message));
             }
         }
-        if request.start.is_none() {
-            peers.versions.check_sender(&Build::protocol_1())?;
-        }
-        if let (Some(start), Ok(url), Some(_)) =
-            (request.start, PeerUrl::parse(&request.url), &request.cluster_id)
-        {
+        if let (Ok(url), Some(_)) = (PeerUrl::parse(&request.url), &request.cluster_id) {
             // Done on every node, and not only on the leader, because there may be no leader until enough members know
             // the address.
-            self.cluster.peers.meet(request.storage_id, &Sender { url, start }).await?;
+            self.cluster.peers.meet(request.storage_id, &Sender { url, start: request.start }).await?;
         }
         let removed = format!("{} was removed from cluster {cluster_id}", request.node_id);
         let removed = Refusal::new(RefusalReason::Removed, removed);
@@ -129,7 +124,7 @@ impl Admission {
             cluster_id: cluster_id.clone(),
             ..Member::default()
         });
-        Ok(JoinReply { cluster_name: peers.cluster_name.clone(), cluster_id, is_accepted, is_next, leader })
+        Ok(JoinReply { cluster_id, is_accepted, is_next, leader })
     }
 
     /// Puts a node into the queue, unless it is there already. Returns false if the queue is full.

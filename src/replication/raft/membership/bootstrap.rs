@@ -211,11 +211,6 @@ async fn greet_peers(peers: &Peers, listed: &[PeerUrl]) -> BTreeMap<String, Resu
             _ => drop(responses.insert(url, answer)),
         }
     }
-    for (url, response) in &mut responses {
-        if let Ok(other) = response {
-            peers.assume_cluster_name(url, other);
-        }
-    }
     responses
 }
 

@@ -13,7 +13,6 @@ use super::super::cluster::Cluster;
 use super::super::types::{LogId, Member, StorageId, StoredMembership, Types};
 use super::majority::check_responding;
 use crate::replication::outcome::MemberError;
-use crate::wire::Feature;
 
 /// The time that a change may take, with those before it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,18 +40,7 @@ pub(super) async fn remove(cluster: &Cluster, storage_id: StorageId) -> Result<(
 
 /// Removes a member, and records that in the same entry, so that no leader admits it again.
 pub(super) async fn remove_for_good(cluster: &Cluster, storage_id: StorageId) -> Result<(), MemberError> {
-    // Such a member could not read the snapshots from then on.
-    let is_too_old = |(id, _): (&StorageId, &Member)| {
-        let build = cluster.peers.addresses.find(*id).and_then(|url| cluster.peers.versions.of(&url));
-        *id != storage_id && build.is_some_and(|build| build.lacks(&[Feature::Removals]).is_some())
-    };
     let recorded = |members: &StoredMembership| {
-        if members.nodes().any(is_too_old) {
-            tracing::warn!(
-                "the removal is not recorded, because a member runs an older version: stop the removed node"
-            );
-            return Some(removal(members, storage_id));
-        }
         let mut removed = removed_from(members).to_vec();
         removed.push(storage_id);
         removed.drain(..removed.len().saturating_sub(REMOVALS_MAX));

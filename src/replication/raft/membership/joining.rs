@@ -248,7 +248,7 @@ async fn request_admission(
             node_id: cluster.settings.node_id.clone(),
             url: url.to_owned(),
             was_member: cluster.peers.was_member(),
-            start: Some(cluster.peers.at.start),
+            start: cluster.peers.at.start,
             is_replica: cluster.peers.is_replica,
         };
         // The node that is asked may have to verify this address with a call of its own first.

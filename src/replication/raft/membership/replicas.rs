@@ -1,15 +1,11 @@
 //! Read replicas (`VOTER=0`): learners that no leader promotes or drops.
 //!
-//! The membership marks them ([`Member::replica`]), so every later leader knows them, even while they are down. An older release would
-//! skip or reject that mark. So the first replica is admitted only once all members have [`Feature::Replicas`], and from then on every
-//! member treats a node without it as incompatible. A replica does so from its start, and thus never asks an older leader to admit it.
+//! The membership marks them ([`Member::replica`]), so every later leader knows them, even while they are down.
 //!
 //! A member stays what it has joined as. A change of `VOTER` is an error: otherwise one lost line in a unit file would change the majority.
 
 use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
-use crate::address::PeerUrl;
-use crate::wire::Feature;
 
 /// A part of every reason that this module gives.
 pub(super) const ABOUT_VOTER: &str = "VOTER=";
@@ -17,9 +13,6 @@ pub(super) const ABOUT_VOTER: &str = "VOTER=";
 /// Fails if this node's log has it as another kind of member than `VOTER` says.
 pub(in super::super) async fn start(cluster: &Cluster) -> Result<(), String> {
     let peers = &cluster.peers;
-    if peers.is_replica {
-        peers.versions.inherit(&[Feature::Replicas]);
-    }
     // openraft itself is asked, because its metrics do not show yet what it has loaded.
     let storage_id = peers.storage_id;
     let recorded = cluster
@@ -45,25 +38,8 @@ pub(super) fn check_admission(
     (storage_id, node_id): (StorageId, &str),
     is_replica: bool,
 ) -> Result<(), String> {
-    let recorded = cluster.member(storage_id);
     // A node with an empty directory would replace the member of its name.
     let namesake =
         || cluster.member(cluster.members().iter().find(|member| member.node_id == node_id)?.storage_id);
-    check_kind(recorded.clone().or_else(namesake).as_ref(), is_replica)?;
-    if !is_replica || recorded.is_some() {
-        return Ok(());
-    }
-    let peers = &cluster.peers;
-    let urls = cluster.urls_of_voters_and_joiners();
-    peers.versions.enable(&[Feature::Replicas], &urls).map_err(|_| {
-        let lacking = |url: &PeerUrl| match peers.versions.of(url) {
-            Some(build) => build.lacks(&[Feature::Replicas]).map(|_| format!("{url} runs {build}")),
-            None => Some(format!("{url} has not responded yet")),
-        };
-        format!(
-            "a read replica ({ABOUT_VOTER}0) is admitted once every member has the feature `replicas`, but {}: start it with {}",
-            urls.iter().filter_map(lacking).collect::<Vec<_>>().join(", "),
-            peers.versions.own()
-        )
-    })
+    check_kind(cluster.member(storage_id).or_else(namesake).as_ref(), is_replica)
 }

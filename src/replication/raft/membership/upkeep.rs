@@ -14,7 +14,6 @@ use super::changes;
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::outcome::MemberView;
-use crate::wire::Feature;
 
 /// The time for which a learner may be silent before it is removed. It may ask to join again.
 const DEAD_LEARNER_AFTER: Duration = Duration::from_secs(60);
@@ -135,9 +134,6 @@ pub(in super::super) async fn track_addresses(cluster: Arc<Cluster>) {
             seen = Some(*membership.log_id());
             if is_new {
                 cluster.peers.note_voters(membership.voter_ids());
-                if membership.nodes().any(|(_, member)| member.replica) {
-                    cluster.peers.versions.inherit(&[Feature::Replicas]);
-                }
             }
             is_new.then(|| membership.nodes().map(|(id, member)| (*id, member.clone())).collect())
         };

@@ -1,6 +1,4 @@
 //! `POST /raft/write`: the actions that a member sends to its leader. Pure.
-//!
-//! The intents of native routes travel in their released form (`store/txn/released.rs`), and so work with older leaders.
 
 use std::sync::Arc;
 
@@ -11,17 +9,18 @@ use crate::replication::raft::types::proposal::Proposal;
 use crate::store::{Action, Intent, Version};
 use crate::wire::TraceContext;
 
-/// A [`RaftWriteRequest`](super::message::RaftWriteRequest) that may have intents.
+/// Writes that another node received, for the leader to carry out. They are independent of one another.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ForwardedBatch {
     pub writes: Vec<ForwardedAction>,
+    /// Milliseconds that the sender will wait.
     #[serde(rename = "patience_ms")]
     pub time_limit_ms: u64,
     pub origin: BatchOrigin,
 }
 
-/// A [`ForwardedWrite`](super::message::ForwardedWrite) with either an operation or an intent.
+/// A write of the batch, with either an operation or an intent.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ForwardedAction {
@@ -31,6 +30,7 @@ pub(crate) struct ForwardedAction {
     pub intent: Option<Arc<Intent>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<u64>,
+    /// If absent, one more than that of the previous write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,10 +42,7 @@ pub(crate) struct ForwardedAction {
 
 impl ForwardedAction {
     pub(crate) fn new(action: &Action) -> ForwardedAction {
-        let released =
-            |intent: &Intent| intent.released().map(|transaction| Proposal::Transaction(transaction.into()));
-        let (operation, intent) = match Proposal::of(action).or_else(|intent| released(intent).ok_or(intent))
-        {
+        let (operation, intent) = match Proposal::of(action) {
             Ok(proposal) => (Some(proposal), None),
             Err(intent) => (None, Some(intent.clone())),
         };
@@ -63,31 +60,18 @@ impl ForwardedAction {
 mod tests {
     use super::*;
     use crate::store::Transaction;
-    use crate::store::consul::{SessionEnd, SessionId};
 
     #[test]
-    fn the_intents_of_released_members_are_read_and_those_of_native_routes_are_sent_alike() {
-        let end = SessionEnd { id: SessionId { random: 0, number: 1 }, expired: Some(7) };
-        for (value, intent, is_sent_alike) in [
-            (r#"{"delete_prefix":"a/"}"#, Intent::DeletePrefix { prefix: "a/".into(), retry: None }, true),
-            (r#"{"require_leases":2}"#, Intent::RequireLeases(2, Transaction::default()), true),
-            (
-                r#"{"count_keys":[["a",3]]}"#,
-                Intent::CountKeys(vec![("a".into(), 3)], Transaction::default()),
-                false,
-            ),
-            (
-                r#"{"end_session":{"id":"00000000-0000-0000-0000-000000000001","expired":7}}"#,
-                Intent::EndSession(end),
-                false,
-            ),
+    fn intents_are_read_as_this_build_and_as_the_last_release_sends_them() {
+        for (value, intent) in [
+            (r#"{"delete_prefix":"a/"}"#, Intent::DeletePrefix { prefix: "a/".into(), retry: None }),
+            (r#"{"require_leases":2}"#, Intent::RequireLeases(2, Transaction::default())),
         ] {
-            let released =
+            let disguised =
                 r#"{"operation":{"op":"txn","txn":{"if":[{"key":"","value":_}]}}}"#.replace('_', value);
             let action = Action::from(intent);
             let sent = serde_json::to_string(&ForwardedAction::new(&action)).unwrap();
-            assert_eq!(sent == released, is_sent_alike, "{sent}");
-            for json in [released, sent] {
+            for json in [disguised, sent] {
                 assert_eq!(
                     serde_json::from_str::<ForwardedAction>(&json).unwrap().take_action().unwrap(),
                     action

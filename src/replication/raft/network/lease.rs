@@ -11,7 +11,7 @@
 //!   and never resumes in that term, even if the transfer fails.
 //! - **The vote is marked as a transfer,** but the leader has not said so. That is a `takeover`, or its message was
 //!   lost. The voter keeps its promise first: [`Lease::outlast`].
-//! - **The voter has a shorter timeout** than its leader, or runs a release that knows none of this. So a
+//! - **The voter has a shorter timeout** than its leader. So a
 //!   [`Heartbeat`] names the leader's lease, and the leader uses it only while no voter declines.
 
 use std::collections::BTreeMap;

@@ -11,14 +11,12 @@ use serde_json::value::RawValue;
 use super::addresses::{KnownAddress, Sender, Start};
 use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
 use crate::replication::raft::format::values;
-use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::raft::types::{LogId, Member, StorageId, Vote};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{TransactionOutcome, Value, Version};
-use crate::wire::TraceContext;
 
-/// How the protocol marks a full store among the rejections. A member of 2e27b1b passes it on as 503 `overloaded`.
+/// How the protocol marks a full store among the rejections.
 const STORE_FULL: &str = "the store is full: ";
 
 /// Sender and addressee.
@@ -37,9 +35,8 @@ pub struct RaftHeader {
 pub struct Message<T> {
     /// Sender and addressee.
     pub header: RaftHeader,
-    /// The sender's address and start. Older versions do not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sender: Option<Sender>,
+    /// The sender's address and start.
+    pub sender: Sender,
     /// The last entry that the receiver has acknowledged to the sender, the leader, in the term of the message. A
     /// member that holds less has lost acknowledged entries.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "values")]
@@ -76,20 +73,6 @@ pub(crate) struct SnapshotPartReply {
     pub vote: Option<Vote>,
 }
 
-/// `POST /raft/write`: writes that another node received, for the leader to carry out.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RaftWriteRequest {
-    /// The writes, independent of one another.
-    pub writes: Vec<ForwardedWrite>,
-    /// Milliseconds the sender will wait.
-    // The name in messages stays, so that builds of different ages understand each other.
-    #[serde(rename = "patience_ms")]
-    pub time_limit_ms: u64,
-    /// Whose writes they are.
-    pub origin: BatchOrigin,
-}
-
 /// Whose writes a message carries, and which of its messages this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -104,23 +87,6 @@ pub struct BatchOrigin {
     pub attempt: u64,
     /// The term in which the receiver leads, as far as the sender knows.
     pub term: u64,
-}
-
-/// A write of the batch.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ForwardedWrite {
-    /// The write or transaction.
-    pub operation: Proposal,
-    /// The quorum it asks for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quorum: Option<u64>,
-    /// Its sequence; if absent, one more than that of the previous write.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sequence: Option<u64>,
-    /// The trace that its client named.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub traceparent: Option<TraceContext>,
 }
 
 /// The answer: the outcome of each, in order.
@@ -169,7 +135,6 @@ pub(crate) enum WriteResult {
         message: String,
     },
     /// See [`WriteFailure::TooFew`].
-    #[serde(alias = "unknown")]
     TooFew {
         /// The version it was given.
         version: Version,
@@ -262,7 +227,7 @@ impl WriteResult {
 /// begins now.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ReadIndexRequest {
-    /// The leader's lease is proof enough. An older release ignores this, and asks a majority.
+    /// The leader's lease is proof enough.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease: bool,
 }
@@ -304,9 +269,8 @@ pub(crate) struct JoinRequest {
     /// It has voted in that cluster, so it cannot join again after it was removed.
     #[serde(default)]
     pub was_member: bool,
-    /// The sender's start. Older versions do not send it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<Start>,
+    /// The sender's start.
+    pub start: Start,
     /// It runs with `VOTER=0`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
@@ -405,9 +369,6 @@ pub(crate) struct InviteReply {
 /// The answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinReply {
-    /// The sender's `CLUSTER_NAME`, which a node of 0.4.0 compares once more.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_name: Option<String>,
     /// The cluster.
     pub cluster_id: String,
     /// The receiver leads and has accepted the request.

@@ -423,7 +423,7 @@ mod tests {
     use crate::replication::storage::testing::Folder;
     use crate::tasks::Tasks;
     use crate::wire::Payload;
-    use crate::wire::{CallError, PeerMark, PeerResponse, Transport, encode};
+    use crate::wire::{PeerError, PeerMark, PeerResponse, Transport, encode};
 
     const ROUND_TRIP: Duration = Duration::from_millis(150);
 
@@ -460,11 +460,11 @@ mod tests {
             path: PeerPath,
             body: Payload,
             deadline: Duration,
-        ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
             let body = body.into_bytes();
             // Without an answer to it the snapshot is sent all the same.
             if path == PeerPath::RaftHello {
-                return async { Err(CallError::NotSent("too busy".into())) }.boxed();
+                return async { Err(PeerError::NotSent("too busy".into())) }.boxed();
             }
             let message: Message<RaftSnapshotPart> = serde_json::from_slice(&body).unwrap();
             let part = message.body;
@@ -475,11 +475,11 @@ mod tests {
             async move {
                 if planned == Reply::Lost || deadline < ROUND_TRIP {
                     sleep(deadline).await;
-                    return Err(CallError::NoResponse("silence".into()));
+                    return Err(PeerError::NoResponse("silence".into()));
                 }
                 sleep(ROUND_TRIP).await;
                 if planned == Reply::AnsweredByAGateway {
-                    return Err(CallError::NotThePeer("504".into()));
+                    return Err(PeerError::NotThePeer("504".into()));
                 }
                 let mark = PeerMark { node: 2, cluster: "far".into() };
                 Ok(PeerResponse { mark, result: Ok(encode(&reply)) })
@@ -563,7 +563,7 @@ mod tests {
             path: PeerPath,
             body: Payload,
             _: Duration,
-        ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+        ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
             let body = body.into_bytes();
             let mark = PeerMark { node: 3, cluster: "far".into() };
             let response = if path == PeerPath::RaftHello {
@@ -571,7 +571,7 @@ mod tests {
             } else {
                 let message: Message<AppendEntriesRequest> = serde_json::from_slice(&body).unwrap();
                 *self.entries_received.lock() += message.body.entries.len();
-                Err(CallError::NotThePeer("member 3 responds there".into()))
+                Err(PeerError::NotThePeer("member 3 responds there".into()))
             };
             async { response }.boxed()
         }

@@ -79,11 +79,6 @@ impl Raft {
         self.0.hash_check()
     }
 
-    /// The features that the sessions in this member's store need.
-    pub(crate) fn session_features(&self) -> &'static [crate::wire::Feature] {
-        crate::wire::Feature::of_sessions(&self.0.reader.store())
-    }
-
     /// What fills this member's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let store = self.0.reader.store().footprint();

@@ -62,7 +62,6 @@ use crate::replication::watch::Watches;
 use crate::store::consul::{SessionEnd, SessionId};
 use crate::store::{Action, DueChange, Graces};
 use crate::tasks::Tasks;
-use crate::wire::Feature;
 
 /// Time between two checks that the settings leave enough room.
 const TIMING_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -240,16 +239,11 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
             let _ = writes.submit(Request::new(Action::Write(operation))).await;
         }
     };
-    let reader = shared.reader.clone();
     let leadership = move || match cluster.leadership() {
         Some((_, leader)) if leader != cluster.peers.storage_id => {
             Leadership::Other(cluster.peers.time_since_contact().unwrap_or_default())
         }
-        Some(_) if cluster.check_quorum().is_ok() => {
-            // Otherwise an older member would have their renewals rejected while their time runs.
-            cluster.peers.versions.inherit(Feature::of_sessions(&reader.store()));
-            Leadership::Own
-        }
+        Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
         _ => Leadership::Vacant,
     };
     shared.expirations.clone().run(leadership, Graces::since(Instant::now()), DELETES_MAX, write)

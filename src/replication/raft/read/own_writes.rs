@@ -62,7 +62,7 @@ impl NewestWrites {
 
     fn note_intent(&mut self, intent: &Intent, write: Write) {
         match intent {
-            Intent::RequireLeases(_, transaction) | Intent::CountKeys(_, transaction) => {
+            Intent::RequireLeases(_, transaction) => {
                 self.note_transaction(transaction, write);
             }
             Intent::CompareBytes(_, intent) | Intent::KeepTtl(_, intent) => self.note_intent(intent, write),

@@ -31,13 +31,11 @@ pub(crate) use crate::replication::storage::throttle::Throttle;
 use crate::store::{Checksum, NewerFormat, Store, Version};
 use record::{END, End, HEAD, Record, SnapshotHead};
 
-/// The file layout that this program writes as long as it suffices, so that members of 2e27b1b can be sent the file. It also reads
-/// [`layout1`].
-const LAYOUT: u32 = 2;
-/// The same layout, in which the members list removed nodes.
-const LAYOUT_WITH_REMOVALS: u32 = 3;
-/// The same layout, in which members may also be read replicas.
-const LAYOUT_WITH_REPLICAS: u32 = 4;
+/// The file layout that this program writes.
+const LAYOUT: u32 = 4;
+/// The oldest layout that is read like it. Layout 3 lacks read replicas, and 2 also the list of removed nodes.
+/// [`layout1`] has a reader of its own.
+const LAYOUT_MIN: u32 = 2;
 /// The snapshot in use.
 pub(super) const FILE: &str = "snapshot";
 /// The one being written.
@@ -359,7 +357,7 @@ impl SnapshotFile {
         let number = start
             .split_once(r#"{"snapshot":"#)
             .and_then(|(_, rest)| rest.split([',', '}']).next()?.parse().ok());
-        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT_WITH_REPLICAS)?)
+        Ok(NewerFormat::check("the snapshot", number.unwrap_or(0), LAYOUT)?)
     }
 
     fn read_head(&self, frames: &mut Frames) -> io::Result<SnapshotHead> {
@@ -369,7 +367,7 @@ impl SnapshotFile {
             first.filter(|frame| frame.kind == HEAD).ok_or_else(|| self.damaged(&"it has no header"))?;
         let head: SnapshotHead = parse_strictly(first.text).map_err(|error| self.unparsable(error))?;
         match head.snapshot {
-            LAYOUT | LAYOUT_WITH_REMOVALS | LAYOUT_WITH_REPLICAS => Ok(head),
+            LAYOUT_MIN..=LAYOUT => Ok(head),
             other => Err(self.damaged(&format!("its layout is {other}"))),
         }
     }
@@ -535,7 +533,7 @@ mod tests {
             head.meta.last_membership.nodes().map(|(_, member)| member.removed.clone()).collect();
         assert_eq!(removed, [[264_681_571_058_671]]);
         assert_eq!(store.get("k").unwrap().change, Change::put(Value::from_json_text("\"kept\"")));
-        assert_eq!(SnapshotHead::new(head.meta.clone(), head.version), head);
+        assert_eq!(head.snapshot, 3);
     }
 
     #[test]

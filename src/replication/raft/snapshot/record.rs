@@ -1,7 +1,7 @@
 //! Records: what a snapshot holds, by kind, and the JSON of each.
 //!
 //! ```text
-//! head    {"snapshot":2,"cluster_id":"…","meta":{…},"version":812}     first, once
+//! head    {"snapshot":4,"cluster_id":"…","meta":{…},"version":812}     first, once
 //! writes  {"origin":7,"start":…,"settled":40,"outcomes":[{"done":3}]}   what is remembered of a node's writes (`types::dedup`)
 //! entry   {"key":"a","version":3,"value":"x"}                          in key order
 //! end     {"count":1,"contents":…,"checksum":…}                        last, once
@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LAYOUT, LAYOUT_WITH_REMOVALS, LAYOUT_WITH_REPLICAS};
+use super::LAYOUT;
 use crate::replication::raft::format::unknown::parse_strictly;
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::dedup::DedupRecord;
@@ -99,14 +99,7 @@ impl SnapshotHead {
         let of_members =
             |(_, member): (_, &Member)| Some(member.cluster_id.clone()).filter(|id| !id.is_empty());
         let cluster_id = meta.last_membership.nodes().find_map(of_members);
-        let has_removals = meta.last_membership.nodes().any(|(_, member)| !member.removed.is_empty());
-        let has_replicas = meta.last_membership.nodes().any(|(_, member)| member.replica);
-        let snapshot = match (has_replicas, has_removals) {
-            (true, _) => LAYOUT_WITH_REPLICAS,
-            (false, true) => LAYOUT_WITH_REMOVALS,
-            (false, false) => LAYOUT,
-        };
-        SnapshotHead { snapshot, cluster_id, meta, version }
+        SnapshotHead { snapshot: LAYOUT, cluster_id, meta, version }
     }
 }
 

@@ -8,7 +8,8 @@ use super::played::*;
 use super::{entry, put, write};
 use crate::replication::Replication;
 use crate::replication::outcome::{ReadError, ReadOptions, Reads};
-use crate::replication::raft::network::message::{RaftWriteRequest, WriteReply, WriteResult};
+use crate::replication::raft::network::forwarded::ForwardedBatch;
+use crate::replication::raft::network::message::{WriteReply, WriteResult};
 use crate::replication::raft::read::own_writes::OwnWrites;
 use crate::store::consul::{Op, SessionEnd, SessionId, Verb};
 use crate::store::{Action, Change, Intent, KeptKeys, LeaseId, Transaction, Ttl, Value};
@@ -37,7 +38,7 @@ async fn a_late_answer_counts_although_the_write_was_sent_again() {
             return None;
         }
         messages += 1;
-        let count = message.body::<RaftWriteRequest>().writes.len();
+        let count = message.body::<ForwardedBatch>().writes.len();
         let result = |_| match messages {
             1 => WriteResult::Written { version: 7, acks: 1, quorum: 1, transaction: None, report: None },
             _ => WriteResult::Undecided("the answer to a copy".into()),

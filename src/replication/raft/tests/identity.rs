@@ -112,7 +112,7 @@ async fn a_silent_member_stays_when_another_uses_its_address() {
         node_id: "n2".into(),
         url: url(3),
         was_member: true,
-        start: Some(Start { number: 2, id: 7 }),
+        start: Start { number: 2, id: 7 },
         is_replica: false,
     };
     let reply: JoinReply = ask(&play, PeerPath::RaftJoin, moved).await.unwrap();
@@ -155,14 +155,14 @@ async fn a_copied_member_is_refused_while_the_original_runs() {
         node_id: "n3".into(),
         url: url(9),
         was_member: true,
-        start: Some(twin.start),
+        start: twin.start,
         is_replica: false,
     };
     let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, join).await;
     assert_eq!(joined.unwrap_err().reason, RefusalReason::Superseded);
     let vote = VoteRequest::new(Vote::new(9, 3), None);
     let header = RaftHeader { cluster_id: CLUSTER.into(), from: 3, to: ME };
-    let vote = encode(&Message { header, sender: Some(twin), acknowledged: None, body: vote });
+    let vote = encode(&Message { header, sender: twin, acknowledged: None, body: vote });
     assert!(play.raft.handle(PeerPath::RaftVote, vote).await.is_err(), "it does not vote for a copy");
     sleep(Duration::from_secs(5)).await;
     assert_eq!(play.log().await.len(), before, "no change of members was written");
@@ -331,7 +331,7 @@ async fn assert_member_3_stays_away(play: &Play) {
         node_id: "n3".into(),
         url: url(3),
         was_member: false,
-        start: None,
+        start: super::played::START,
         is_replica: false,
     };
     let joined: Result<JoinReply, Refusal> = ask(play, PeerPath::RaftJoin, join).await;

@@ -30,6 +30,7 @@ use super::{At, at, log_id};
 use crate::address::PeerUrl;
 use crate::config::{Limits, MemberConfig, Synchronous};
 use crate::observe::Observer;
+use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::{HelloRequest, JoinRequest, Message, RaftHeader};
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
@@ -37,7 +38,7 @@ use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
 use crate::replication::storage::testing::Folder;
 use crate::store;
 use crate::tasks::Tasks;
-use crate::wire::{CallError, Payload, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};
+use crate::wire::{Payload, PeerError, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};
 
 /// The real member; 2 and 3 are played.
 pub(super) const ME: StorageId = 1;
@@ -65,6 +66,9 @@ fn id_at(url: &PeerUrl) -> StorageId {
     url.as_str().trim_start_matches("http://n").trim_end_matches(":1").parse().unwrap()
 }
 
+/// The start of every played node.
+pub(super) const START: Start = Start { number: 1, id: 1 };
+
 /// Of node 4, which has no data.
 pub(super) fn join_request() -> JoinRequest {
     JoinRequest {
@@ -74,7 +78,7 @@ pub(super) fn join_request() -> JoinRequest {
         node_id: "n4".into(),
         url: url(4),
         was_member: false,
-        start: None,
+        start: START,
         is_replica: false,
     }
 }
@@ -186,14 +190,14 @@ impl Transport for ScriptedPeers {
         path: PeerPath,
         body: Payload,
         deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
         let body = body.into_bytes();
         let mark = PeerMark { node: addressee(&body).unwrap_or_else(|| id_at(to)), cluster: CLUSTER.into() };
         let message = SentMessage { when: Instant::now(), to: id_at(to), path, body };
         if let Some((_, refusal)) = self.refusal.lock().clone().filter(|(of, _)| *of == message.to) {
             return async move {
                 sleep(WAY).await;
-                Err(CallError::Refused(refusal))
+                Err(PeerError::Refused(refusal))
             }
             .boxed();
         }
@@ -208,7 +212,7 @@ impl Transport for ScriptedPeers {
                 }
                 _ => {
                     sleep(deadline).await;
-                    Err(CallError::NoResponse("silence".into()))
+                    Err(PeerError::NoResponse("silence".into()))
                 }
             }
         }
@@ -401,10 +405,9 @@ impl Play {
         path: PeerPath,
         body: Body,
     ) -> Result<Reply, Refusal> {
-        let answer = self
-            .raft
-            .handle(path, encode(&Message { header, sender: None, acknowledged: None, body }))
-            .await?;
+        let sender = Sender { url: PeerUrl::parse(&url(header.from)).unwrap(), start: START };
+        let answer =
+            self.raft.handle(path, encode(&Message { header, sender, acknowledged: None, body })).await?;
         Ok(serde_json::from_slice(&answer).unwrap())
     }
 

@@ -22,10 +22,10 @@ use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
 use super::{At, entry, log_id, put, write};
 use crate::replication::outcome::{ReadError, ReadOptions};
+use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{
-    BatchOrigin, ForwardedWrite, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord,
-    RaftPeekReply, RaftSnapshotPart, RaftWriteRequest, ReadIndexReply, ReadIndexRequest, SnapshotPartReply,
-    WriteReply, WriteResult,
+    BatchOrigin, InviteReply, InviteRequest, JoinReply, JoinRequest, PartRecord, RaftPeekReply,
+    RaftSnapshotPart, ReadIndexReply, ReadIndexRequest, SnapshotPartReply, WriteReply, WriteResult,
 };
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::reason::Reason;
@@ -262,7 +262,6 @@ async fn a_snapshot_truncates_only_from_its_conflict_on() {
 }
 
 /// Keeps out entries of a deposed leader that count as committed, because its stream carried the commit index of a later term.
-/// Leaders of releases up to 0.5.0 may send one.
 #[tokio::test(start_paused = true)]
 async fn a_commit_index_of_a_later_term_commits_nothing() {
     let play = Play::start().await;
@@ -325,16 +324,11 @@ async fn write_is_carried_out_by_the_leader_only() {
     let request = |term| {
         let none = Operation { change: store::Change::DELETE, ..write("none", "1") };
         let operations = [write("k", "1"), none, Operation { if_version: Some(5), ..write("k", "2") }];
-        let writes = operations.map(|write| ForwardedWrite {
-            operation: write.into(),
-            quorum: None,
-            sequence: None,
-            traceparent: None,
-        });
+        let writes = operations.map(|write| ForwardedAction::new(&store::Action::Write(write)));
         let mut writes = Vec::from(writes);
         writes[0].sequence = Some(4);
         let origin = BatchOrigin { storage_id: 2, start: 5, settled: 3, attempt: 1, term };
-        RaftWriteRequest { writes, time_limit_ms: 500, origin }
+        ForwardedBatch { writes, time_limit_ms: 500, origin }
     };
     let term = play.state().await.term;
     let reply: WriteReply = play.tell(2, PeerPath::RaftWrite, request(term)).await.unwrap();
@@ -448,13 +442,7 @@ async fn a_read_joins_only_a_round_that_began_after_it_arrived() {
 async fn a_node_that_joins_shows_nothing_until_it_has_caught_up() {
     let play = Play::outside().await;
     play.peers(|message| {
-        let reply = JoinReply {
-            cluster_name: None,
-            cluster_id: CLUSTER.into(),
-            is_accepted: true,
-            is_next: true,
-            leader: None,
-        };
+        let reply = JoinReply { cluster_id: CLUSTER.into(), is_accepted: true, is_next: true, leader: None };
         (message.path == PeerPath::RaftJoin).then(|| encode(&reply))
     });
     let is_in = |play: &Play| !matches!(&play.raft.ready(), Err(why) if why.reason == Reason::NoCluster);
@@ -533,8 +521,6 @@ async fn join_is_asked_for_many_times_and_waits_once() {
 #[tokio::test(start_paused = true)]
 async fn a_read_replica_is_neither_promoted_nor_dropped() {
     let play = Play::leading().await;
-    // Scripted peers name no version.
-    play.raft.versions().inherit(&[crate::wire::Feature::Replicas]);
     let replica = JoinRequest { is_replica: true, ..join_request() };
     let votes = |id: StorageId| {
         play.raft.members().iter().find(|member| member.storage_id == id).map(|member| member.is_voter)

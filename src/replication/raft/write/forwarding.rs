@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep};
 
 use super::arrival::Arrival;
 use super::batch::{Attempted, InFlight, Pending, last_deadline};
-use super::features::{build_at, fit_for_leader};
+use super::features::fit_for_leader;
 use super::origin::Origin;
 use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{WriteReply, WriteResult};
 use crate::replication::reason::Reason;
-use crate::wire::{Feature, PeerError, PeerPath, Refusal, RefusalReason};
+use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
 
 /// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers
 /// in time with what it knows of the write.
@@ -83,7 +83,7 @@ pub(super) async fn forward(
 
     // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
     let request = ForwardedBatch {
-        writes: encode(cluster, &leader, &batch),
+        writes: encode(&batch),
         time_limit_ms: millis(remaining.saturating_sub(FORWARD_REPLY_RESERVE_MAX.min(remaining / 4))),
         origin: origin.next_message(leader.term),
     };
@@ -105,12 +105,7 @@ pub(super) async fn forward(
 }
 
 /// The writes as a message has them. A sequence is left out if it follows the one before.
-fn encode(cluster: &Cluster, leader: &Leader, batch: &[InFlight]) -> Vec<ForwardedAction> {
-    // A leader that does not know `late_since` rejects the whole message. Its response names its release,
-    // so the next attempt leaves the field out.
-    let checks_age =
-        || build_at(cluster, &leader.url).is_none_or(|build| build.lacks(&[Feature::LateWrites]).is_none());
-
+fn encode(batch: &[InFlight]) -> Vec<ForwardedAction> {
     let mut expected = None;
     Vec::from_iter(batch.iter().map(|write| {
         let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
@@ -121,7 +116,7 @@ fn encode(cluster: &Cluster, leader: &Leader, batch: &[InFlight]) -> Vec<Forward
             quorum: *quorum,
             sequence,
             traceparent: trace.clone(),
-            late_since: arrival.and_then(Arrival::late_since).filter(|_| checks_age()),
+            late_since: arrival.and_then(Arrival::late_since),
             ..ForwardedAction::new(action)
         }
     }))

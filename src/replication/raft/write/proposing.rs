@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::batch::{Attempted, Delivered, Failed, InFlight, fail_forwarded, last_deadline, undecided};
 use super::capacity::{Capacity, Room, bound_records};
-use super::features::enable_for;
 use super::origin::Origin;
 use super::sampling::record_row;
 use crate::replication::outcome::{Unavailable, WriteFailure};
@@ -265,10 +264,9 @@ impl Admission<'_> {
         Ok(plan)
     }
 
-    /// Checks that all members can read a proposal, that enough are up for its quorum, and that they would apply it.
+    /// Checks that enough members are up for the quorum of a proposal, and that they would apply it.
     fn check(&self, write: &InFlight, mut proposal: Proposal) -> Result<Plan, WriteFailure> {
         bound_records(&mut proposal, self.records_max);
-        enable_for(self.cluster, &proposal)?;
         let quorum = self.cluster.admit(write.pending.quorum, &self.followers_up)?;
 
         if !self.cluster.is_member(write.id.origin) {

@@ -15,7 +15,7 @@ use quorate::replication::raft::storage::{Opened, open};
 use quorate::replication::raft::{Disk, Environment, Raft, Settings, SimulatedDisk};
 use quorate::store::Value;
 use quorate::tasks::Tasks;
-use quorate::wire::{CallError, Payload, PeerPath, PeerResponse, Transport};
+use quorate::wire::{Payload, PeerError, PeerPath, PeerResponse, Transport};
 
 use super::save_backup;
 use crate::support::files::{Files, files_in, put_files};
@@ -82,8 +82,8 @@ impl Transport for Nobody {
         _: PeerPath,
         _: Payload,
         _: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, CallError>> {
-        Box::pin(async { Err(CallError::NotSent("there is no other node".into())) })
+    ) -> BoxFuture<'static, Result<PeerResponse, PeerError>> {
+        Box::pin(async { Err(PeerError::NotSent("there is no other node".into())) })
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::features::state_hash::write_with_fault;
 use crate::support::durable::Durable;
 use crate::support::processes::{Process, until};
-use crate::support::raw::{Raw, exchange};
+use crate::support::raw::post_as_peer;
 
 /// The tests send messages as a leader does.
 const OPEN: (&str, &str) = ("CLUSTER_TOKEN", "");
@@ -177,47 +177,6 @@ fn an_outvoted_follower_gets_the_whole_store_from_a_running_leader() {
     assert_repaired(&durable);
 }
 
-/// Sends a message of a later epoch as a leader of 0.2.0 does, which names its build, or as one of 0.1.0.
-fn send(follower: &Process, path: &str, mut body: Value, names_build: bool) -> Raw {
-    let build = r#"quorate-build: {"version":"0.2.0","protocol":3,"protocol_min":1,"features":[]}"#;
-    let build = if names_build { format!("{build}\r\n") } else { String::new() };
-    body["leader"] = "http://127.0.0.1:1".into();
-    let headers = format!("{build}content-type: application/json\r\n");
-    exchange(follower.addr(), &format!("POST {path}"), &headers, body.to_string())
-}
-
-/// Keeps out a leader of 2e27b1b that takes a stale disk for all that its follower has acknowledged, or empties it.
-/// Shows Q24.
-#[test]
-fn a_crashed_follower_is_blank_to_a_leader_that_cannot_tell_and_keeps_its_data() {
-    let mut durable = Durable::started(2, 1, &[OPEN]);
-    let version = durable.leader().write("?quorum=2&durability=disk", "k", 1);
-    let epoch = format!("9{}", durable.leader().health()["epoch"].as_str().unwrap());
-    durable.cluster.kill(&[0, 2]);
-    durable.cluster.nodes[1].stop();
-    durable.cluster.restart(&[1, 2]);
-    let [_, stopped, crashed] = &durable.cluster.nodes[..] else { unreachable!() };
-    let promise = |node: &Process, names_build| {
-        until("it listens", || node.get("/health"));
-        send(node, "/promise", json!({"epoch": epoch}), names_build).json()
-    };
-    assert_eq!(promise(stopped, false)["complete"]["applied_through"], version);
-    assert_eq!(promise(crashed, true)["complete"]["is_stale"], true);
-    let blank = promise(crashed, false);
-    assert_eq!((&blank["status"], &blank["complete"]), (&json!("success"), &Value::Null));
-
-    let begin = |through: u64| {
-        let header = json!({"epoch": epoch, "to": blank["incarnation"]});
-        let part = json!({"begin": {"through": through, "memberships": []}});
-        send(crashed, "/snapshot", json!({"header": header, "snapshot": 1, "part": part}), false)
-    };
-    let first_start = begin(0);
-    assert!(first_start.status == 503 && first_start.body.contains("upgrade the leader"), "{first_start:?}");
-    assert_eq!(begin(version).status, 200);
-    durable.cluster.restart(&[0]);
-    assert_eq!(durable.cluster.converged(&durable.all())["k"].0, version);
-}
-
 /// Keeps out an empty store that replaces the disks: a leader of 2e27b1b took them for blank, and began anew at a follower without one.
 /// Shows Q26.
 #[test]
@@ -233,7 +192,9 @@ fn an_empty_start_of_a_leader_that_cannot_tell_replaces_no_disk() {
     let followers = Vec::from_iter(durable.cluster.nodes[1..].iter().map(Process::url));
     let diskless = &durable.cluster.nodes[3];
     until("it listens", || diskless.get("/health"));
-    let blank = send(diskless, "/promise", json!({"epoch": epoch}), false).json();
+    let blank =
+        post_as_peer(diskless.addr(), "/promise", &json!({"epoch": epoch, "leader": "http://127.0.0.1:1"}))
+            .json();
     let membership = json!({"followers": followers, "write_quorum": 2, "max_tail": 1000, "uncounted": {}});
     let parts = [
         json!({"begin": {"through": 0, "memberships": [membership]}}),
@@ -241,8 +202,11 @@ fn an_empty_start_of_a_leader_that_cannot_tell_replaces_no_disk() {
     ];
     for part in parts {
         let header = json!({"epoch": epoch, "to": blank["incarnation"]});
-        let response =
-            send(diskless, "/snapshot", json!({"header": header, "snapshot": 1, "part": part}), false);
+        let response = post_as_peer(
+            diskless.addr(),
+            "/snapshot",
+            &json!({"header": header, "snapshot": 1, "part": part}),
+        );
         assert_eq!(response.status, 200, "{response:?}");
     }
     durable.cluster.restart(&[0]);

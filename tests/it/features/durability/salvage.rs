@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::support::command::run_as_admin;
 use crate::support::durable::Durable;
 use crate::support::processes::{Process, until};
+use crate::support::raw::post_as_peer;
 
 /// The keys in a backup with `--allow-stale`, and what the command has said.
 fn salvage(follower: &Process) -> (Vec<String>, String) {
@@ -50,7 +51,8 @@ fn a_follower_with_a_gap_is_saved_with_a_warning() {
     durable.cluster.kill(&[0]);
     // The leader's last message, which has overtaken another.
     let follower = &mut durable.cluster.nodes[1];
-    let promise = follower.post("/promise", &json!({"epoch": epoch, "leader": leader})).unwrap().ok();
+    let promise =
+        post_as_peer(follower.addr(), "/promise", &json!({"epoch": epoch, "leader": leader})).json();
     let header = json!({"epoch": epoch, "to": promise["incarnation"]});
     let entries = json!([{"key": "c", "version": version + 2, "value": 3}]);
     follower.post("/replicate", &json!({"header": header, "floor": 0, "entries": entries})).unwrap().ok();

@@ -82,7 +82,7 @@ impl FollowerNode {
     async fn handle_other(&self, path: PeerPath, body: &[u8]) -> Result<Bytes, Refusal> {
         match path {
             PeerPath::Heartbeat => self.heartbeat(body).await,
-            PeerPath::Promise => self.promise(body, true).await,
+            PeerPath::Promise => self.promise(body).await,
             PeerPath::Snapshot => self.snapshot(body).await,
             PeerPath::Pull => self.pull(body),
             PeerPath::Peek => self.peek(body),
@@ -134,12 +134,11 @@ impl FollowerNode {
     }
 
     /// Promises an epoch to a starting leader, and tells it what this follower holds. An inquiry gets only
-    /// the latter. `names_build` is false for a leader of 0.1.0.
-    pub(crate) async fn promise(&self, body: &[u8], names_build: bool) -> Result<Bytes, Refusal> {
+    /// the latter.
+    async fn promise(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request: PromiseRequest = parse_message(body)?;
         self.check_name(&request)?;
         let is_inquiry = request.is_inquiry;
-        let names_cluster = request.cluster.is_some();
 
         // An inquiry does not go through `accept`: it may come from the leader of another cluster.
         let mut reply = if is_inquiry {
@@ -150,9 +149,6 @@ impl FollowerNode {
 
         // No leader may recover from a quarantined store, so its follower claims to be empty.
         reply.withholds = reply.complete.is_some() && self.hash_check.is_outvoted();
-        if !is_inquiry && !names_cluster {
-            self.adapt_to_old_leader(&mut reply, names_build);
-        }
         if reply.withholds {
             reply.complete = None;
         }
@@ -172,42 +168,6 @@ impl FollowerNode {
         // The promise is on disk before the response, or a restart would let an older leader back in.
         self.sync_terms().await?;
         Ok(encode(&PromiseReply { ages, ..reply }))
-    }
-
-    /// Keeps a starting leader of 0.1.0 or 0.2.0 from misreading a promise. Such a leader asks for one
-    /// without naming its cluster.
-    fn adapt_to_old_leader(&self, reply: &mut PromiseReply, names_build: bool) {
-        // 0.1.0 knows no disks, and would take a stale store for all that this follower has acknowledged.
-        let is_stale = reply.complete.as_ref().is_some_and(|state| state.is_stale);
-        if is_stale && !names_build {
-            reply.withholds = true;
-            self.core.lock().hidden_from = Some(reply.promised);
-            tracing::warn!(
-                target: REPEATED,
-                "the leader runs 0.1.0, and cannot tell that this follower did not stop cleanly: it counts as blank"
-            );
-        }
-
-        // 0.2.0 ignores `withholds`, and could take this directory for one that never counted.
-        if reply.withholds {
-            reply.directory = None;
-        }
-    }
-
-    /// Rejects a snapshot that is behind a store which its leader was not told of. After a crash of all followers, that leader takes them
-    /// for a new cluster, and would empty every disk.
-    fn check_snapshot_of_old_leader(&self, header: Header, through: Version) -> Result<(), Refusal> {
-        let core = self.core.lock();
-        let held = core.follower.applied_through();
-        if core.hidden_from != Some(header.epoch) || through >= held {
-            return Ok(());
-        }
-        let message = format!(
-            "its disk has the writes up to version {held}, and this leader of 0.1.0 only those up to {through}: upgrade the leader to \
-             recover them, or empty this follower's DATA_DIR to give them up"
-        );
-        tracing::error!(target: REPEATED, "a snapshot is rejected: {message}");
-        Err(Refusal::new(RefusalReason::Unavailable, message))
     }
 
     /// Rejects a leader with another `CLUSTER_NAME`, unless the data here shows that this node's is not the
@@ -232,9 +192,6 @@ impl FollowerNode {
         let request: SnapshotRequest = parse_message(body)?;
         let is_begin = matches!(request.part, SnapshotPart::Begin { .. });
         let is_end = matches!(request.part, SnapshotPart::End { .. });
-        if let SnapshotPart::Begin { through, .. } = request.part {
-            self.check_snapshot_of_old_leader(request.header, through)?;
-        }
 
         if let Some(disk) = &self.disk {
             disk.make_room().await?;

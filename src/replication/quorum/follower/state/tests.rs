@@ -84,7 +84,6 @@ fn membership(write_quorum: usize) -> Membership {
         max_tail: 10,
         revision: 0,
         never_synced: BTreeMap::new(),
-        ancestors: Vec::new(),
         lineage: Vec::new(),
         roster: None,
         restored_from: None,

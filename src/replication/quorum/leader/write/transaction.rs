@@ -17,7 +17,6 @@ use crate::replication::quorum::leader::{Core, Shared};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome};
-use crate::wire::Feature;
 
 /// A transaction, or what the leader resolves to one.
 pub(super) enum Source {
@@ -123,7 +122,6 @@ impl Shared {
         options: WriteOptions,
         now: Instant,
     ) -> Result<CarriedOut, WriteFailure> {
-        self.enable_for(transaction)?;
         let quorum = self.quorum_of(options.quorum);
 
         let mut depends_on = Vec::new();
@@ -197,10 +195,8 @@ impl Shared {
         let limits = &self.settings.limits;
         // An idempotency record takes a version, and so may the floor that makes room for it.
         let keys = (limits.max_tail as usize).saturating_sub(if intent.retry().is_some() { 2 } else { 0 });
-        let enable_unlisted =
-            || self.versions.enable(&[Feature::UnlistedSessions], &self.membership.followers).is_ok();
         let time_left = &|key: &str| self.expirations.left(key);
-        let limits = GroupLimits { keys, time_left, ..group_limits(limits, &enable_unlisted) };
+        let limits = GroupLimits { keys, time_left, ..group_limits(limits) };
         intent.resolve(&Draft::new(&self.store, core.version), limits).map_err(WriteFailure::Invalid)
     }
 }

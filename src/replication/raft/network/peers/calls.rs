@@ -11,7 +11,7 @@ use super::hello::older_copy;
 use super::{Peers, StopReason};
 use crate::address::PeerUrl;
 use crate::replication::raft::types::{LogId, StorageId};
-use crate::wire::{Addressee, Build, PeerError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
+use crate::wire::{Addressee, PeerError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
 
 /// URLs kept parsed: more than a cluster has members.
 const URLS_MAX: usize = 64;
@@ -46,7 +46,7 @@ impl Peers {
         }
         let cluster_id = self.cluster_id().unwrap_or_default();
         let header = RaftHeader { cluster_id, from: self.storage_id, to };
-        let message = Message { header, sender: Some(self.at.clone()), acknowledged, body };
+        let message = Message { header, sender: self.at.clone(), acknowledged, body };
         let url = match self.addresses.find(to) {
             Some(url) => url,
             None => self.parse_url(url).map_err(|text| PeerError::NotSent(text.into()))?,
@@ -147,8 +147,7 @@ impl Peers {
                 Err(Refusal::new(RefusalReason::Unavailable, "this node does not belong to a cluster yet"))
             }
             Some(own) if own != *cluster_id => {
-                let url = message.sender.as_ref().map_or("an unknown address", |sender| sender.url.as_str());
-                self.notice_cluster(Some(cluster_id), &format!("member {from}"), url);
+                self.notice_cluster(Some(cluster_id), &format!("member {from}"), message.sender.url.as_str());
                 Err(Refusal::new(
                     RefusalReason::WrongCluster,
                     format!(
@@ -165,10 +164,7 @@ impl Peers {
             )),
             Some(_) => {
                 // This comes after the other checks, so that the address book learns nothing from messages of another cluster.
-                match &message.sender {
-                    Some(sender) => self.check_sender(from, sender)?,
-                    None => self.versions.check_sender(&Build::protocol_1())?,
-                }
+                self.check_sender(from, &message.sender)?;
                 Ok(message)
             }
         }

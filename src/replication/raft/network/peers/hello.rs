@@ -3,7 +3,6 @@
 use super::super::addresses::{Announced, Sender};
 use super::super::message::{HelloReply, HelloRequest, Introduction};
 use super::{Peers, StopReason};
-use crate::address::PeerUrl;
 use crate::replication::outcome::millis;
 use crate::replication::raft::types::StorageId;
 use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
@@ -22,16 +21,6 @@ impl Peers {
             is_forming: self.status().is_forming,
             founders: if self.cluster_id().is_none() { self.founders.all() } else { Vec::new() },
             is_replica: self.is_replica,
-        }
-    }
-
-    /// Gives this node's `CLUSTER_NAME` to one that has responded at `url`, if its release cannot tell its own.
-    pub(crate) fn assume_cluster_name(&self, url: &str, other: &mut Introduction) {
-        // The build of one that was found under a DNS name is known only at its own address.
-        let asked = PeerUrl::parse(url).ok();
-        let build = asked.iter().chain([&other.at.url]).find_map(|url| self.versions.of(url));
-        if other.cluster_name.is_none() && build.is_some_and(|build| !build.knows_cluster_names()) {
-            other.cluster_name.clone_from(&self.cluster_name);
         }
     }
 

@@ -1,9 +1,8 @@
 //! What the comparison of state hashes needs of a member.
 
 use super::MemberShared;
-use crate::address::PeerUrl;
 use crate::replication::hash_check::{
-    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica, understands,
+    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica,
 };
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::membership::transfer::transfer_to;
@@ -36,8 +35,6 @@ impl Replica for MemberShared {
 
     async fn ask(&self, to: &Participant, request: HashRequest) -> Option<HashReply> {
         let peers = &self.cluster.peers;
-        let url = peers.addresses.find(to.id).or_else(|| PeerUrl::parse(&to.url).ok());
-        url.filter(|url| understands(&peers.versions, url))?;
         peers
             .send(to.id, &to.url, PeerPath::RaftPeek, PeekOrHash::from(request), peers.rpc_timeout)
             .await

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::super::features::enable_unlisted;
 use super::{Admission, Capacity, Halt, InFlight, Plan, Proposer, undecided};
 use crate::replication::intents::group_limits;
 use crate::replication::outcome::WriteFailure;
@@ -93,9 +92,8 @@ impl Resolver {
         let verdict = dedup.judge(write.id, settled, |_| true);
 
         let (transaction, report) = {
-            let enable_unlisted = || enable_unlisted(admission.cluster);
             let time_left = &|key: &str| capacity.reader.expirations.left(key);
-            let limits = group_limits(&admission.cluster.settings.limits, &enable_unlisted);
+            let limits = group_limits(&admission.cluster.settings.limits);
             intent
                 .resolve(&admission.room.draft, GroupLimits { time_left, ..limits })
                 .map_err(WriteFailure::Invalid)?
