@@ -11,8 +11,8 @@
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
-# Before it starts a cluster, it builds your sources, unless QUORATE_IMAGE names an image and it finds no
-# edits (docs/compose.md). It replaces only an image that it has built itself, in this clone.
+# It starts a cluster with the image in QUORATE_IMAGE, if that is set in the shell or in .env. Otherwise it
+# first runs `docker compose build leader`.
 #
 # The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
@@ -59,8 +59,44 @@ running() {
   done
 }
 
-# shellcheck source=scripts/lib/measured_image.sh
-. "$root/scripts/lib/measured_image.sh"
+# Prints QUORATE_IMAGE as compose resolves it from the shell and .env. The leader's `image` cannot tell an unset
+# variable from one that is set to the default name.
+chosen_image() {
+  # shellcheck disable=SC2016 # compose expands it
+  echo 'services: { leader: { labels: { probe: "QUORATE_IMAGE=${QUORATE_IMAGE:-}" } } }' >"$work/probe.yml"
+  "${compose[@]}" --file "$work/probe.yml" config | tr -d "\"'" | sed -n 's/^ *probe: QUORATE_IMAGE=//p'
+}
+
+# check_image NAME: pulls it if it is missing, and checks its architecture. An emulator would spoil the
+# measurement, and without one no node starts.
+check_image() {
+  local found native asked_for
+  docker image inspect "$1" >/dev/null 2>&1 || docker pull "$1" ||
+    fail "the image $1 is missing and cannot be pulled, so nothing was measured:" \
+      "check QUORATE_IMAGE, load the image, or build it with \`docker compose build leader\`"
+
+  found=$(docker image inspect --format '{{.Architecture}}' "$1")
+  native=$(docker version --format '{{.Server.Arch}}')
+  if [ "$found" = "$native" ]; then return; fi
+
+  asked_for="${DOCKER_DEFAULT_PLATFORM:-} $("${compose[@]}" config | sed -n 's/^ *platform: //p')"
+  [[ $asked_for == *"$found"* ]] ||
+    fail "the image $1 is for $found, but this machine is $native, so nothing was measured:" \
+      "get an image for $native, or build one with \`docker compose build leader\`"
+}
+
+provide_image() {
+  local chosen
+  chosen=$(chosen_image)
+  if [ -n "$chosen" ]; then
+    echo "QUORATE_IMAGE is set: measuring the image $chosen, without building your sources"
+    check_image "$chosen"
+  else
+    echo "QUORATE_IMAGE is not set: measuring your sources, after \`docker compose build leader\`"
+    # Only one service, because services that build one image at the same time can collide.
+    "${compose[@]}" build leader
+  fi
+}
 
 services=$("${compose[@]}" config --services)
 grep -qx leader <<<"$services" || fail "the compose file has no leader: measure raft mode with \`quorate bench --mode raft\`"
@@ -77,20 +113,17 @@ if [ -z "$(running $nodes)" ]; then
     undo="rm --stop --force $nodes"
     "${compose[@]}" up --detach $nodes
   fi
+else
+  echo "a quorum-mode cluster is up: measuring it as it is, without building your sources"
 fi
 leader=$(running leader)
 [ -n "$leader" ] || fail "the leader is not running: see \`docker compose logs leader\`, and start it with \`docker compose start\`"
 
 setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$leader" | sed -n "s/^$1=//p"; }
-image=$(docker inspect --format '{{.Image}}' "$leader")
-image_name=$(docker inspect --format '{{.Config.Image}}' "$leader")
-check_architecture "$image" "$image_name"
-
-image_version=$(docker run --rm --network none "$image" --version)
-clone_version="quorate $(sed -n '/^version = /{s/[^"]*"\([^"]*\)".*/\1/p;q;}' "$root/Cargo.toml")"
-if [ "$image_version" != "$clone_version" ]; then
-  echo "warning: the image $image_name has $image_version, but this clone is $clone_version" >&2
-fi
+# By name: with Docker's containerd store, another build removes the id that the leader was started from
+# (https://github.com/docker/compose/issues/14014).
+image=$(docker inspect --format '{{.Config.Image}}' "$leader")
+check_image "$image"
 
 # The leader has networks that the followers are not on. If an override has renamed theirs, it is the one with
 # the most nodes.
@@ -136,6 +169,13 @@ if ! docker exec "$leader" quorate health --ready >/dev/null 2>&1; then
       fail "the leader is not ready: $reason"$'\nits log ends with:\n'"$(docker logs --tail 10 "$leader" 2>&1)"
     sleep 0.2
   done
+fi
+
+# The leader is asked, because its image's name may belong to a newer build by now.
+leader_version=$(docker exec "$leader" quorate --version)
+clone_version="quorate $(sed -n '/^version = /{s/[^"]*"\([^"]*\)".*/\1/p;q;}' "$root/Cargo.toml")"
+if [ "$leader_version" != "$clone_version" ]; then
+  echo "warning: the leader runs $leader_version, but this clone is $clone_version" >&2
 fi
 
 # A mistyped delay spoils the measurement. The leader warns of it at its start.

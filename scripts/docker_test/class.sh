@@ -2,7 +2,7 @@
 # Variables of docker_test.sh, which sources this.
 # shellcheck disable=SC2154
 # The part of docker_test.sh about images that somebody else has built: "For a class" of docs/compose.md, through a
-# registry on loopback and as a file, and the image of a release.
+# registry on loopback and as a file, the image of a release, and which image quorum_latency.sh measures.
 
 registry=127.0.0.1:${ports[11]}
 repository=$registry/$project
@@ -10,8 +10,7 @@ other_images=("$repository:class" "$project-class")
 architecture=$(docker version --format '{{.Server.Arch}}')
 release=$(docker run --rm --network none "$image" --version | cut -d ' ' -f 2)
 
-# Both clones are called quorate, as most are. The teacher's builds compile nothing. The student's has no
-# Dockerfile, so any build there fails.
+# The teacher's builds compile nothing. The student's clone has no Dockerfile, so any build there fails.
 teacher=$work/teacher/quorate
 student=$work/student/quorate
 for directory in "$teacher" "$student"; do
@@ -22,10 +21,10 @@ for directory in "$teacher" "$student"; do
   sed --in-place "s/{QUORATE_IMAGE:-quorate}/{QUORATE_IMAGE:-$project-class}/" "$directory"/docker-compose*.yml
 done
 printf 'FROM %s\nCOPY source /source\n' "$image" >"$teacher/Dockerfile"
-printf '%s\r\n' '*' '!source' '!LICENSE*' >"$teacher/.dockerignore"
+printf '%s\n' '*' '!source' >"$teacher/.dockerignore"
 echo first >"$teacher/source"
 
-# One follower is enough, and starts sooner. Only the timed start has all five.
+# One follower is enough, and starts sooner.
 cat <<'END' | tee "$teacher/docker-compose.override.yml" >"$student/docker-compose.override.yml"
 services:
   leader: { depends_on: !reset [], environment: { FOLLOWERS: "follower1:5000", WRITE_QUORUM: "1" } }
@@ -88,159 +87,100 @@ ok "release_image.sh pushes an image that lists its architectures"
 
 # ---- as a file ------------------------------------------------------------------------------------------------
 
-# With the release's source, the build cache would return that image, and the student's would be no loaded one.
 echo second >"$teacher/source"
 in_clone "$teacher" '' "$(class_block 1)" || fail "the teacher's image was not saved"
 mv "$teacher/quorate-image.tar.gz" "$student"
 docker image rm --no-prune "$project-class" >/dev/null
-started=$SECONDS
-COMPOSE_FILE=docker-compose.yml in_clone "$student" '' "$(class_block 2)" ||
-  fail "the student's cluster did not start from the file"
+in_clone "$student" '' "$(class_block 2)" || fail "the student's cluster did not start from the file"
 until_true 30 "the student's first write" \
   curl --silent --fail --output /dev/null --json '{"key":"class","value":1}' "$(url leader)/write"
-ok "a student needs $((SECONDS - started)) s from the file to the first write"
+ok "a student runs a cluster with an image from a file"
 run scripts/lib/compose.sh down --volumes || fail "the student's cluster did not go down"
 
-# ---- whose image it is ----------------------------------------------------------------------------------------
+# ---- which image is measured ----------------------------------------------------------------------------------
+
+# said DIRECTORY PATTERN: the last measurement there has printed such a line.
+said() { grep -q "$2" "$1/said" || fail "the measurement has not said '$2': $(<"$1/said")"; }
+
+# events_since TIME EVENT OPTION…: the name and the image of each container with that event.
+events_since() {
+  docker events --since "$1" --until "$(date +%s.%N)" --filter type=container --filter "event=$2" "${@:3}" \
+    --format '{{.Actor.Attributes.name}} {{.Actor.Attributes.image}}'
+}
 
 # measures DIRECTORY IMAGE SOURCE: the script succeeds there, and all nodes ran a build of that source.
 measures() {
   local since used holder found
   since=$(date +%s.%N)
   in_clone "$1" "$2" "$measure" || fail "nothing was measured instead of the source '$3'"
-  # The log of a build is how its layers and tags are found and removed.
+  # The log of a build is how its layers are found and removed.
   cat "$1/said" >>"$log"
-  mapfile -t -O "${#other_images[@]}" other_images < <(sed -n 's/^measuring your sources, built as //p' "$1/said" |
-    xargs --no-run-if-empty docker image ls --format '{{.Repository}}:{{.Tag}}')
 
-  used=$(docker events --since "$since" --until "$(date +%s.%N)" --filter event=stop \
-    --filter "label=com.docker.compose.project=$project" --format '{{.Actor.Attributes.image}}' | sort --unique)
+  used=$(events_since "$since" stop --filter "label=com.docker.compose.project=$project" |
+    cut -d ' ' -f 2 | sort --unique)
   holder=$(docker container create "$used") || fail "the nodes did not run one image: $used"
   found=$(docker container cp "$holder:/source" - | tar --extract --to-stdout)
   docker container rm "$holder" >/dev/null
   [ "$found" = "$3" ] || fail "the source '$found' was measured instead of '$3': $(<"$1/said")"
+
+  # By id, because the next build takes its name.
+  other_images+=("$(id_of "$used")")
 }
 
-# in_git COMMANDS: runs them in the teacher's clone, and commits under another address than that of its user.
-in_git() {
-  in_clone "$teacher" '' "
-    git() { command git -c user.name=test -c user.email=other@example.org -c commit.gpgSign=false \"\$@\"; }
-    $1" || fail "git has failed: $1"
-}
+# The student's .env has the default name, as the manual has left it.
+measures "$student" '' second
+said "$student" "^QUORATE_IMAGE is set: measuring the image $project-class,"
+if grep '^warning: the leader' "$student/said"; then fail "the clone's own version got a warning"; fi
+ok "quorum_latency.sh measures the image that .env names"
 
-# Only containerd notes the time of a load. There, it has to follow the changes that the image is meant to have.
-name_after_changes() {
-  if [[ $(docker info --format '{{.DriverStatus}}') == *containerd* ]]; then docker tag "$project-class"{,}; fi
-}
-
-# edit_later TEXT: the clock for files lags by milliseconds, so an edit could seem older than the tag before it.
-edit_later() {
-  echo "$1" >"$teacher/source"
-  touch --date '1 second' "$teacher/source"
-}
-
-loaded=$(id_of "$project-class")
-echo unchosen >"$teacher/source"
-measures "$teacher" '' unchosen
-
-sed --in-place "s/leader: {/& image: '$project-class:latest',/" "$teacher/docker-compose.override.yml"
-echo pinned >"$teacher/source"
-measures "$teacher" '' pinned
-cp "$student/docker-compose.override.yml" "$teacher"
-ok "without QUORATE_IMAGE, quorum_latency.sh builds the sources, also if an override names the image"
-
-measures "$teacher" "$project-class" pinned
-# Like a copy that was made after the image.
-touch "$teacher"/{Dockerfile,source}
-measures "$teacher" "$project-class" second
-in_git 'git init --initial-branch main && git commit --allow-empty --message course
-  git add Dockerfile source && git commit --message import'
-measures "$teacher" "$project-class" second
-
-# From here on, the teacher's directory is a clone of another. CRLF and modes are no edits.
-in_git 'git clone . ../origin && git clone ../origin ../fresh && rm --recursive --force .git && mv ../fresh/.git .
-  git config user.email me@example.org
-  (cd ../origin && echo pulled >source && git commit --all --message pulled)
-  git pull ../origin main
-  sed --in-place "s/$/\r/" source && chmod +x source'
-name_after_changes
-measures "$teacher" "$project-class" second
-ok "with QUORATE_IMAGE, quorum_latency.sh measures a loaded image in a new copy, after an import into git, and after a pull"
-
-in_git 'git reset --hard
-  (cd ../origin && echo elsewhere >source && git commit --all --message elsewhere --author "Me <me@example.org>")
-  git pull'
-name_after_changes
-measures "$teacher" "$project-class" elsewhere
-
-in_git 'git reset --hard HEAD^ && echo uncommitted >source'
-measures "$teacher" "$project-class" uncommitted
-in_git 'echo pushed >source && GIT_COMMITTER_DATE=2020-01-01T00:00:00Z git commit --all --message "older than the image"
-  git push origin main:pushed'
-name_after_changes
-measures "$teacher" "$project-class" pushed
-
-touch --date 2020-01-01 "$teacher/Dockerfile"
+other_images+=("$project-loaded")
+docker tag "$project-class" "$project-loaded"
 echo edited >"$teacher/source"
-in_git 'rm --recursive --force .git && git init && git add Dockerfile source && git commit --message "import with an edit"'
-# A later name does not make the image any newer.
-docker tag "$project-class"{,}
-measures "$teacher" "$project-class" edited
-[ "$(id_of "$project-class")" = "$loaded" ] || fail "a loaded image was replaced"
-rm --recursive --force "$teacher/.git"
-ok "with QUORATE_IMAGE, quorum_latency.sh builds edits, with or without git, and keeps the loaded image"
+measures "$teacher" "$project-loaded" second
+ok "quorum_latency.sh measures the image that the shell names, even if the sources differ"
 
-measures "$teacher" "$repository:absent" edited
-if id_of "$repository:absent" &>/dev/null; then fail "a build hides an image that could not be pulled"; fi
-ok "quorum_latency.sh builds the sources if a pull fails, and leaves the name free"
+measures "$teacher" '' edited
+said "$teacher" '^QUORATE_IMAGE is not set: measuring your sources'
+echo "export QUORATE_IMAGE='$project-loaded' # the teacher's" >"$teacher/.env"
+echo emptied >"$teacher/source"
+measure="QUORATE_IMAGE= $measure" measures "$teacher" '' emptied
+ok "quorum_latency.sh builds the sources if QUORATE_IMAGE is unset, or empty in the shell"
 
-other_images+=("$project-new" "$project-baseline")
-measures "$teacher" "$project-new" edited
-docker tag "$project-new" "$project-baseline"
-edit_later last
-measures "$teacher" "$project-baseline" last
-[ "$(id_of "$project-baseline")" = "$(id_of "$project-new")" ] || fail "a second name of a build was moved"
-measures "$teacher" "$project-new" last
-[ "$(id_of "$project-baseline")" != "$(id_of "$project-new")" ] || fail "the script's own image was not replaced"
-ok "quorum_latency.sh replaces its own image"
+# The registry is down, and the teacher's clone could build.
+if in_clone "$teacher" "$repository:absent" "$measure"; then fail "a missing image was measured"; fi
+said "$teacher" "^the image $repository:absent is missing and cannot be pulled"
+ok "quorum_latency.sh fails if the named image cannot be pulled"
 
-# Older than the image, so that no file time gives the difference away.
-copy=$work/copy/quorate
-mkdir "$work/copy"
-cp --recursive "$teacher" "$copy"
-echo copied >"$copy/source"
-touch --date 2020-01-01 "$copy"/{Dockerfile,source}
-built=$(id_of "$project-new")
-measures "$copy" "$project-new" copied
-[ "$(id_of "$project-new")" = "$built" ] || fail "the image of another clone was replaced"
-ok "quorum_latency.sh neither measures nor replaces what it has built in another clone"
+in_clone "$teacher" "$project-class" '
+  docker compose up --detach
+  echo rebuilt >source
+  docker compose build leader' || fail "the image of a running cluster was not built again"
+running_leader=$(container leader)
+since=$(date +%s.%N)
+in_clone "$teacher" '' "$measure" || fail "nothing was measured after a second build"
+said "$teacher" '^a quorum-mode cluster is up: measuring it as it is'
+[ "$(container leader)" = "$running_leader" ] || fail "the running cluster was replaced"
+# Only the containerd store removes the old id, so with the classic one a success alone proves nothing.
+grep -qx "quorum-latency-[0-9]* $project-class" <<<"$(events_since "$since" die)" ||
+  fail "the bench was not started by the name of the leader's image"
+other_images+=("$(id_of "$project-class")")
+in_clone "$teacher" '' 'docker compose down' || fail "the teacher's cluster did not go down"
+ok "quorum_latency.sh measures a running cluster after a second build"
 
 sed --in-place '0,/^version = .*/s//version = "0.0.1"/' "$student/Cargo.toml"
-measures "$student" "$project-class" second
-[ "$(grep -c "^warning: .* quorate $release, .* quorate 0\.0\.1\$" "$student/said")" = 1 ] ||
-  fail "not one warning of another version: $(<"$student/said")"
+measures "$student" "$project-loaded" second
+said "$student" "^warning: the leader runs quorate $release, but this clone is quorate 0\.0\.1\$"
 ok "quorum_latency.sh warns of an image of another version"
 
 # Compose 1 cannot read the override, and five followers cannot recover from the data of one.
 rm "$teacher/docker-compose.override.yml"
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-# As in a clone, the commit is not the user's own, so only the time of the image's tag shows the edit.
-in_git 'git init && git add Dockerfile && git commit --message first && git reflog expire --expire=all --all'
-other_images+=("$project-own")
-for builder in docker-compose 'docker compose'; do
-  echo "built by $builder" >"$teacher/source"
-  in_clone "$teacher" "$project-own" "$builder build leader" || fail "$builder has not built the teacher's image"
-  built=$(id_of "$project-own")
-
-  edit_later "edited after $builder"
-  COMPOSE=$builder measures "$teacher" "$project-own" "edited after $builder"
-  [ "$(id_of "$project-own")" = "$built" ] || fail "an image that the script has not built was replaced"
-  if grep '^warning: the image' "$teacher/said"; then fail "an image of the clone's version got a warning"; fi
-done
+echo 'built by compose 1' >"$teacher/source"
+COMPOSE=docker-compose measures "$teacher" '' second
+rm "$teacher/.env"
+COMPOSE=docker-compose measures "$teacher" '' 'built by compose 1'
 in_clone "$teacher" '' 'docker compose down --volumes' || fail "the teacher's volumes were not removed"
-measures "$copy" "$project-own" copied
-in_clone "$copy" '' 'docker compose down --volumes' || fail "the copy's volumes were not removed"
-ok "quorum_latency.sh builds the sources in place of what compose has built here, even if git shows no edit"
+ok "quorum_latency.sh follows the same rule with compose 1"
 
 # ---- the tour's function ---------------------------------------------------------------------------------------
 
@@ -263,7 +203,6 @@ jq --null-input --arg layer "sha256:$(sha256sum <"$work/s390x/layer.tar" | cut -
 echo '[{"Config":"config.json","RepoTags":["'"$project"'-s390x:latest"],"Layers":["layer.tar"]}]' >"$work/s390x/manifest.json"
 tar --create --directory "$work/s390x" manifest.json config.json layer.tar | docker load >/dev/null
 if in_clone "$student" "$project-s390x" "$measure"; then fail "an image of another architecture was measured"; fi
-grep -q "is for s390x, but this machine is $architecture" "$student/said" ||
-  fail "another architecture was rejected with $(<"$student/said")"
+said "$student" "is for s390x, but this machine is $architecture"
 [ -z "$(container leader)" ] || fail "a cluster of another architecture was started"
 ok "quorum_latency.sh rejects an image of another architecture"
