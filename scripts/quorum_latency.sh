@@ -133,7 +133,7 @@ networks=$(docker inspect --format '{{range $name, $_ := .NetworkSettings.Networ
 network=$(grep -m 1 '_quorate$' <<<"$networks" || head -n 1 <<<"$networks")
 
 scheme=http
-options=(--env QUORATE_TOKEN --env QUORATE_OMIT_REPORT_PATH=true)
+options=(--env QUORATE_TOKEN)
 # For the progress bar. A terminal merges the two streams.
 if [ -t 1 ] && [ -t 2 ]; then options+=(--tty); fi
 if [ -n "$(setting TLS_CERT)" ]; then
@@ -185,7 +185,7 @@ status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
 docker run --name "$bench" --network "$network" --workdir /home/nonroot "${options[@]}" "$image" bench \
-  --leader "$scheme://leader:5000" --report . "$@" || status=$?
+  --leader "$scheme://leader:5000" --report . --omit-report-path "$@" || status=$?
 # In the container, because the directory may hold the report of an earlier run.
 if ! docker cp "$bench:/home/nonroot/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
   echo "nothing was measured, so there is no new report" >&2
