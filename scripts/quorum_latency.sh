@@ -113,8 +113,6 @@ if [ -z "$(running $nodes)" ]; then
     undo="rm --stop --force $nodes"
     "${compose[@]}" up --detach $nodes
   fi
-else
-  echo "a quorum-mode cluster is up: measuring it as it is, without building your sources"
 fi
 leader=$(running leader)
 [ -n "$leader" ] || fail "the leader is not running: see \`docker compose logs leader\`, and start it with \`docker compose start\`"
@@ -123,6 +121,7 @@ setting() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' 
 # By name: with Docker's containerd store, another build removes the id that the leader was started from
 # (https://github.com/docker/compose/issues/14014).
 image=$(docker inspect --format '{{.Config.Image}}' "$leader")
+if [ -z "$undo" ]; then echo "measuring the running cluster as it is: it was started from the image $image"; fi
 check_image "$image"
 
 # The leader has networks that the followers are not on. If an override has renamed theirs, it is the one with

@@ -158,7 +158,7 @@ in_clone "$teacher" "$project-class" '
 running_leader=$(container leader)
 since=$(date +%s.%N)
 in_clone "$teacher" '' "$measure" || fail "nothing was measured after a second build"
-said "$teacher" '^a quorum-mode cluster is up: measuring it as it is'
+said "$teacher" "^measuring the running cluster as it is: .* $project-class\$"
 [ "$(container leader)" = "$running_leader" ] || fail "the running cluster was replaced"
 # Only the containerd store removes the old id, so with the classic one a success alone proves nothing.
 grep -qx "quorum-latency-[0-9]* $project-class" <<<"$(events_since "$since" die)" ||
