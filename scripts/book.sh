@@ -21,7 +21,7 @@ check_links() { conda_run lychee 0.23.0 --offline --include-fragments --no-progr
 # The pages as a Git host shows them.
 part_markdown() { list_files '*.md' | check_links --files-from -; }
 
-# The pages that messages, alerts and comments refer to, today and in the releases.
+# The pages that messages, alerts and comments refer to.
 part_references() {
   mkdir -p "$book"
   git grep --untracked -IhoE '\bdocs/[A-Za-z0-9/_-]+\.md(#[a-z0-9_-]+)?' -- ':!*.md' | sort --unique |

@@ -21,7 +21,7 @@ blocks() {
 
 if [ "$1" = --unfollowed ]; then
   # scripts/docker_test.sh restores with compose, and scripts/nginx_test.sh tests several clusters.
-  for page in production deployment security operations backup troubleshooting scaling; do blocks $page; done |
+  for page in production security operations backup troubleshooting limits; do blocks $page; done |
     cut -d ' ' -f 1 | grep -Ev 'with-docker-compose/2|several-clusters' | sort -u |
     diff - <(grep -Eo '[a-z]+#[a-z0-9-]+/[0-9]+' "$0" | sort -u)
   exit
@@ -96,8 +96,8 @@ install_package() {
 
 configure_machine() { follow production#4-configure-each-machine/1 ADVERTISE=10.0.0.1 "ADVERTISE=10.0.0.$machine"; }
 as_member() { follow production#4-configure-each-machine/2; }
-as_follower() { follow deployment#quorum-mode-on-several-machines/1; }
-as_leader() { follow deployment#quorum-mode-on-several-machines/2; }
+as_follower() { follow production#quorum-mode-on-several-machines/1; }
+as_leader() { follow production#quorum-mode-on-several-machines/2; }
 first_start() { follow production#5-start-each-machine/1 "$(urls '1 2 3')" "$(urls "$1")"; }
 
 # prepare_cluster MACHINES: up to the settings that differ between the modes.
@@ -250,7 +250,7 @@ troubleshoot() {
 replica() {
   add_machines 4
   at 4 as_member
-  at 4 follow scaling#read-replicas/1
+  at 4 follow limits#read-replicas/1
   at 4 first_start '1 2 3 4'
   works '4 1'
   at 1 shows replica
@@ -264,7 +264,7 @@ grow_and_retire() {
   at 4 follow operations#replace/1
   at 1 shows 'needs 3 of 4 members'
   at 1 eventually quorate transfer server3
-  at 1 follow deployment#members/1
+  at 1 follow operations#members/1
   at 3 stop
   consists_of '1 2 4'
   at 1 shows 'needs 2 of 3 members'
