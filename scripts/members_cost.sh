@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures what voters and replicas cost a raft cluster's writes, with 64 writers of
 # `quorate bench` at the leader of a new cluster on loopback. The sizes take turns, seven times, which takes about a minute.
-# The second table, which docs/scaling.md shows, divides each run by that of the first size in the same turn: median (min–max).
+# The second table, which docs/limits.md#scaling shows, divides each run by that of the first size in the same turn: median (min–max).
 #
 #   scripts/members_cost.sh             3, 5 and 7 voters, and 3 voters with 2 replicas
 #   scripts/members_cost.sh 3+0 3+4     other sizes, as VOTERS+REPLICAS

@@ -89,7 +89,7 @@ spec:
             # Not quorate.NAMESPACE: with a namespace such as "dev", anybody could register that domain.
             - name: ALLOWED_HOSTS
               value: quorate.$(POD_NAMESPACE).svc,quorate.$(POD_NAMESPACE).svc.cluster.local
-            # For the zones of one region: see docs/timing.md.
+            # For the zones of one region: see docs/limits.md#timeouts.
             - name: ELECTION_TIMEOUT_MIN
               value: 300ms
             - name: ELECTION_TIMEOUT_MAX

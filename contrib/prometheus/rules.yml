@@ -139,7 +139,7 @@ groups:
         annotations:
           summary: "Writes to cluster {{ $labels.cluster }} are slow: p99 is {{ $value | humanizeDuration }}"
           description: >-
-            quorate_follower_ack_seconds shows which follower is slow. docs/timing.md#what-takes-how-long lists the parts of a write.
+            quorate_follower_ack_seconds shows which follower is slow. docs/limits.md#what-takes-how-long lists the parts of a write.
 
       # For reads at a random follower 50 ms after a write was answered. Choose a time, one of those that /metrics has, and a limit.
       - alert: QuorateReadsStale
@@ -163,7 +163,7 @@ groups:
           summary: "Cluster {{ $labels.cluster }} had {{ $value }} elections in 15 minutes"
           description: >-
             Writes wait during each of them. Members are overloaded, or ELECTION_TIMEOUT_MIN is too short for the network. Run fewer
-            programs on those machines, or use longer timeouts: docs/timing.md#slow-links.
+            programs on those machines, or use longer timeouts: docs/limits.md#slow-links.
 
       - alert: QuorateCommitsSlow
         expr: |
@@ -175,7 +175,7 @@ groups:
           summary: "Cluster {{ $labels.cluster }} commits slowly: p99 is {{ $value | humanizeDuration }}"
           description: >-
             A majority takes long to store entries. If QuorateDiskSlow fires as well, the cause is a disk; else it is the network or a
-            busy machine: docs/timing.md#what-takes-how-long.
+            busy machine: docs/limits.md#what-takes-how-long.
 
       - alert: QuorateDiskSlow
         expr: |
@@ -186,7 +186,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.instance }} of cluster {{ $labels.cluster }} stores entries slowly: p99 is {{ $value | humanizeDuration }}"
           description: >-
-            Its disk takes long to sync, so move other programs off it. docs/timing.md has the settings for slow disks. To move the member
+            Its disk takes long to sync, so move other programs off it. docs/limits.md#timeouts has the settings for slow disks. To move the member
             to another disk, see docs/operations.md#replace.
 
       - alert: QuorateDiskFull

@@ -282,7 +282,7 @@ impl ClusterView {
             }
             // There may be no member to send them to. The message says what is missing.
             (Some(Unavailable { reason: Reason::NoCluster, message }), _) => {
-                stopped(sentence(message), "See docs/deployment.md#how-a-raft-cluster-forms.".to_owned())
+                stopped(sentence(message), "See docs/production.md#how-a-raft-cluster-forms.".to_owned())
             }
             (Some(Unavailable { message, .. }), _) => {
                 stopped(sentence(message), "Send writes to another member.".to_owned())

@@ -41,7 +41,7 @@ pub(super) fn rollback_obstacles(api: &Api) -> Vec<RollbackObstacle> {
         reason: "CLUSTER_TOKEN_FILE has comments, which older releases take for tokens".to_owned(),
         advice: "Delete the comments.",
     });
-    // A rollback to 0.1.0 takes steps of its own in any case (docs/older-releases.md).
+    // A rollback to 0.1.0 takes steps of its own in any case (docs/upgrading.md).
     let features = features.into_iter().filter(|feature| !matches!(feature.release(), "0.1.0" | "0.2.0"));
     features.map(of_feature).chain(comments).collect()
 }

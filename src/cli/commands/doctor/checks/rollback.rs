@@ -27,7 +27,7 @@ fn obstacles(survey: &Survey) -> Vec<Obstacle<'_>> {
         needs: "0.2.0",
         node: None,
         reason: "0.1.0 cannot open newer data directories, and does not check which features are in use",
-        advice: "Follow docs/older-releases.md#rollback.",
+        advice: "Follow docs/upgrading.md#rollback.",
     }];
     for node in &survey.nodes {
         let mut add =

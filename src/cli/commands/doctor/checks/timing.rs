@@ -30,7 +30,7 @@ pub(super) fn network(survey: &Survey) -> Check {
         timing.advice.is_some() || voters - too_far < survey.status.write_quorum.unwrap_or_default();
     let advice = match (&timing.advice, survey.is_raft()) {
         (Some(advice), _) => format!("The leader says: {advice}."),
-        (None, true) => "Raise the timeouts on all members: docs/timing.md.".to_owned(),
+        (None, true) => "Raise the timeouts on all members: docs/limits.md#timeouts.".to_owned(),
         (None, false) => "Raise HEARTBEAT_INTERVAL or MAX_MISSED_HEARTBEATS, and WRITE_TIMEOUT.".to_owned(),
     };
     let allowed = format!("the timeouts allow {}", duration(max_ms));
