@@ -188,7 +188,7 @@ class Gateway:
 
     def __init__(self, target, *script):
         self.target, self.script, self.always, self.requests = target, list(script), None, []
-        self.copies, self.rewrite, self.edit = [], lambda path: path, lambda chunk: chunk
+        self.copies, self.rewrite = [], lambda path: path
         self.compresses = False
         gateway = self
 
@@ -222,7 +222,7 @@ class Gateway:
         with http.stream(handler.command, self.target + path, content=body, headers=headers) as response:
             if spoilt:
                 return self._respond(handler, status, [b"<html>a gateway</html>"])
-            return self._respond(handler, response.status_code, map(self.edit, response.iter_bytes()))
+            return self._respond(handler, response.status_code, response.iter_bytes())
 
     def _respond(self, handler, status, chunks):
         if status:

@@ -223,30 +223,6 @@ def test_a_key_that_ends_during_an_update_does_not_become_permanent(store, clust
     assert update_after("/write", key=key, value="permanent").ttl is store.get(key).ttl is None
 
 
-@one_mode
-def test_an_update_is_applied_once_at_a_node_without_keep_ttl(connect, cluster, key):
-    with Gateway(cluster.leader().url) as gateway:
-        store, seen = connect([gateway.url]), []
-        gateway.rewrite = lambda path: path.replace("keep_ttl", "unknown")
-        store.put(key, 1, ttl=600)
-        store.update(key, lambda count: seen.append(count) or count + 1)
-        assert seen == [1] and store.get(key).ttl > 300
-
-        gateway.script += [None, (True, None)]
-        with pytest.raises(OutcomeUnknown):
-            store.update(key, str)
-        assert store.get(key).value == 2
-
-        with store.lease(600) as lease:
-            store.put(key, 1, lease=lease)
-            assert store.update(key, str).value == "1"
-            # As from a node of 0.3.0, a read does not name the lease.
-            gateway.edit = lambda body: body.replace(b'"lease":', b'"other":') if b'"leased"' in body else body
-            assert store.update(key, int).value == 1
-            assert "/leases" in gateway.requests
-        assert store.get(key) is None
-
-
 def test_a_transaction_that_writes_reads_a_large_value_and_is_applied_once(connect, store, cluster, key):
     store.put(key + "large", "x" * 100_000)
     operations = [Get(key + "large"), Put(key + "copy", 1)]

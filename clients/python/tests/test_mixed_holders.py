@@ -1,7 +1,4 @@
-"""The released Python clients, this one, and `quorate lock`, which is the Rust client, compete for one lock.
-
-released/COMMIT.zip is `git archive --format=zip COMMIT:clients/python/src`.
-"""
+"""The Python client and `quorate lock`, which is the Rust client, compete for one lock."""
 
 import os
 import select
@@ -13,8 +10,9 @@ from contextlib import ExitStack
 import pytest
 from cluster import PATIENCE, PROGRAM, PROGRAMS, started, tickets, until
 
-RELEASES = ["d15c8fc9", "7a9db291", "625937ec", "e41c6999", "a3f452bd", "746307cc", "572aca6d"]
-KINDS = [*RELEASES, "python", "cli"]
+from quorate import Client
+
+KINDS = ["python", "cli"]
 # It prints its token, and holds the lock until its input ends.
 WORK = ["sh", "-c", "echo $QUORATE_FENCING_TOKEN; exec cat"]
 
@@ -28,10 +26,9 @@ def contend(cluster, tmp_path):
             command = [sys.executable, PROGRAMS / "holder.py", name, ttl, *WORK]
             if kind == "cli":
                 command = [PROGRAM, "lock", name, "--ttl", ttl, "--", *WORK]
-            variables = {"PYTHONPATH": str(PROGRAMS.parent / f"released/{kind}.zip")} if kind in RELEASES else {}
             log = tmp_path / f"{len(os.listdir(tmp_path))}.log"
             with log.open("w") as file:
-                process = stack.enter_context(started(command, cluster, variables, stdout=subprocess.PIPE, stderr=file))
+                process = stack.enter_context(started(command, cluster, {}, stdout=subprocess.PIPE, stderr=file))
             process.log = log
             return process
 
@@ -97,9 +94,9 @@ def test_a_paused_holder_is_replaced_learns_of_it_and_leaves_the_next_one_alone(
 
 
 def test_python_and_the_cli_share_one_queue_and_leave_it_at_sigint(cluster, contend, key):
-    holder = contend("d15c8fc9", key, "10m")
+    holder = contend("cli", key, "10m")
     token = token_of(holder)
-    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", *RELEASES[1:], "python"]]
+    waiters = [waits(contend(kind, key, "10m")) for kind in ["python", "cli", "cli", "python", "cli"]]
     for _ in range(2):
         leaving = waiters.pop(0)
         leaving.send_signal(signal.SIGINT)
@@ -113,3 +110,17 @@ def test_python_and_the_cli_share_one_queue_and_leave_it_at_sigint(cluster, cont
         assert (token := token_of(holder)) > earlier
     assert finish(holder) == 0
     assert cluster.data(key) == tickets(cluster, key) == {}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_stored_ticket_without_a_name_keeps_its_place(cluster, contend, key, kind):
+    ticket = f"_quorate/probe/lock/{key}#0123456789abcdef"
+    with Client(cluster.urls, timeout=PATIENCE) as store:
+        store.put(ticket, 0, ttl=600)
+        waiter = contend(kind, key, "10m")
+        until(lambda: "has earlier waiters" in waiter.log.read_text())
+        assert have_begun([waiter]) == []
+
+        store.delete(ticket)
+    token_of(waiter)
+    assert finish(waiter) == 0

@@ -1,9 +1,8 @@
 //! Takes a request to a node that can serve it, within one deadline, and remembers what the client has seen.
 
-use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -32,8 +31,6 @@ pub struct Client {
     pub(crate) must_catch_up: Arc<AtomicBool>,
     /// The last read had no response.
     pub(crate) is_in_doubt: Arc<AtomicBool>,
-    /// The ids of nodes that are known to show a key's lease in a read, as they do from 0.4.0 on.
-    pub(crate) showing_leases: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl fmt::Debug for Client {
@@ -96,7 +93,6 @@ impl Client {
             seen: Arc::default(),
             must_catch_up: Arc::default(),
             is_in_doubt: Arc::default(),
-            showing_leases: Arc::default(),
         }
     }
 

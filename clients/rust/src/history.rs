@@ -74,7 +74,7 @@ pub struct GetHistory<'a> {
 }
 
 impl Client {
-    /// The newest changes of a key, as far as the node's memory goes back. It needs a leader, and nodes from 0.9.0 on.
+    /// The newest changes of a key, as far as the node's memory goes back. It needs a leader.
     ///
     /// ```no_run
     /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {

@@ -45,7 +45,6 @@ mod error;
 mod finite;
 mod history;
 mod lease;
-mod lifetime;
 mod lock;
 #[doc(hidden)]
 pub mod raw;

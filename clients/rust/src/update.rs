@@ -2,17 +2,43 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
 
 use crate::client::Backoff;
-use crate::error::invalid;
-use crate::lifetime::Lifetime;
+use crate::raw::{Effect, Response};
 use crate::{Cause, Client, Entry, Error, Result, Value, Write};
 
 /// The shortest TTL that nodes take.
 const TTL_MIN: Duration = Duration::from_secs(1);
+
+/// What ends a key.
+#[derive(Clone)]
+enum Lifetime {
+    /// With the time that is left.
+    Ttl(Duration),
+    /// With its id, which a read shows only to a token that may use the lease.
+    Lease(Option<String>),
+}
+
+impl Lifetime {
+    /// `None` for a permanent key.
+    fn of(entry: &Entry, read: &Response) -> Result<Option<Lifetime>> {
+        #[derive(Deserialize)]
+        struct Fields {
+            #[serde(default)]
+            leased: bool,
+            lease: Option<String>,
+        }
+
+        if let Some(left) = entry.ttl {
+            return Ok(Some(Lifetime::Ttl(left)));
+        }
+        let Fields { leased, lease } = read.parse(Effect::Read)?;
+        Ok(leased.then_some(Lifetime::Lease(lease)))
+    }
+}
 
 impl Client {
     /// Replaces the value of a key by what `function` makes of it, and returns the new entry. A missing key gives it `None`.
@@ -22,8 +48,6 @@ impl Client {
     /// The key keeps its expiry or lease. If it vanishes during the call, it is created with its lease if that
     /// lives, or else the TTL that it had left, at least a second. A key that was missing from the start gets no
     /// TTL, unless [`Client::update_with`] gives one.
-    ///
-    /// With nodes before 0.5.0, each update leaves at least a second, so frequent ones keep a key alive.
     ///
     /// ```no_run
     /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
@@ -79,32 +103,21 @@ impl Client {
         let (mut backoff, mut last) = (Backoff::new(), None);
         loop {
             let read = self.get(key).send().await?;
-            let (read_at, version) = (Instant::now(), read.as_ref().map_or(0, |(old, _)| old.version));
+            let version = read.as_ref().map_or(0, |(old, _)| old.version);
             let lifetime = match &read {
-                Some((old, response)) if keeps_expiry => self.lifetime(old, response).await?,
+                Some((old, response)) if keeps_expiry => Lifetime::of(old, response)?,
                 _ => None,
             };
             last = lifetime.clone().or(last);
             let value = Value::new(&function(read.as_ref().map(|(old, _)| old.value.parse()).transpose()?)?)?;
             let put = options(self.put(key, &value)).if_version(version);
-            let mut done = match last.clone().filter(|_| read.is_none()) {
+            let done = match last.clone().filter(|_| read.is_none()) {
                 _ if lifetime.is_some() => put.keep_ttl().await,
                 Some(Lifetime::Ttl(left)) => put.ttl(left.max(TTL_MIN)).await,
                 Some(Lifetime::Lease(Some(lease))) => put.lease(lease).await,
                 Some(Lifetime::Lease(None)) => put.ttl(TTL_MIN).await,
                 None => put.await,
             };
-            // A node before 0.5.0. A rejection holds for all attempts, so nothing is applied twice.
-            if let Some(lifetime) = lifetime
-                && done.as_ref().is_err_and(|error| error.is(Cause::Invalid))
-            {
-                let put = options(self.put(key, &value)).if_version(version);
-                done = match lifetime {
-                    Lifetime::Ttl(left) => put.ttl(left.saturating_sub(read_at.elapsed()).max(TTL_MIN)).await,
-                    Lifetime::Lease(Some(lease)) => put.lease(lease).await,
-                    Lifetime::Lease(None) => self.put_with_found_lease(put, key, version).await,
-                };
-            }
             match done {
                 Ok(version) => return Ok(Entry { key: key.to_owned(), value, version, ttl: None }),
                 // A lease that has ended takes the key along.
@@ -118,19 +131,6 @@ impl Client {
                 }
                 Err(error) => return Err(error.into()),
             }
-        }
-    }
-
-    async fn put_with_found_lease(&self, put: Write<'_, u64>, key: &str, version: u64) -> Result<u64> {
-        if let Some(lease) = self.find_lease(key).await? {
-            return put.lease(lease).await;
-        }
-        match self.get(key).await? {
-            Some(entry) if entry.version == version => Err(invalid(format!(
-                "{key} has a lease that the node neither keeps nor shows to this token, and nothing was stored: \
-                 upgrade the nodes, or give a lease or a TTL with update_with"
-            ))),
-            _ => Err(Error::new(Cause::Conflict, format!("{key} has changed"))),
         }
     }
 }

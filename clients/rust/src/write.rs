@@ -146,7 +146,7 @@ impl Write<'_, u64> {
     }
 
     /// Keeps the key's expiry or lease. [`ttl`](Self::ttl) and [`lease`](Self::lease) then apply only if it
-    /// has neither. Nodes before 0.5.0 reject it with [`Cause::Invalid`].
+    /// has neither.
     pub fn keep_ttl(self) -> Self {
         self.with("keep_ttl", true)
     }

@@ -1,16 +1,13 @@
 //! Each call of the client, in both modes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Cause, Compare, Consistency, Error, EventKind, Op, Txn, Value};
 use serde_json::json;
 
-use super::tunnel::Tunnel;
 use super::{HOUR, Store, builder, in_both_modes, noting, run, urls, within};
 use crate::support::command::run as command;
 use crate::support::processes::{Cluster, until};
-use crate::support::proxy::Proxies;
 
 in_both_modes!(
     keys_are_written_read_and_deleted,
@@ -175,37 +172,6 @@ fn an_update_keeps_the_expiry_and_can_abort(cluster: Store) {
         lease.revoke().await.unwrap();
         assert_eq!(store.get("leased").consistency(Consistency::Latest).await, Ok(None));
     });
-}
-
-/// Keeps out an update that failed at a node of 0.4.0 or 0.3.0, or made the key permanent there.
-#[test]
-fn an_update_keeps_the_expiry_at_an_older_node() {
-    let (cluster, proxies) = (Cluster::start(1, 1, &[]), Proxies::new());
-    let tunnel = Tunnel::to(&cluster.nodes[0]);
-    tunnel.garble("keep_ttl");
-    let hide = |request: &[u8], response: Vec<u8>| {
-        let name = if request.starts_with(b"GET /read") { "lease" } else { "history" };
-        String::from_utf8(response).unwrap().replace(name, &"x".repeat(name.len())).into_bytes()
-    };
-    let oldest = proxies.rewriting(tunnel.url["http://".len()..].parse().unwrap(), Arc::new(hide));
-    for url in [tunnel.url.clone(), oldest.to_string()] {
-        let store = builder([url]).build().unwrap();
-        run(async {
-            store.grant(HOUR).await.unwrap();
-            let lease = store.lease(HOUR * 2).await.unwrap();
-            store.put("timed", 1).ttl(HOUR).await.unwrap();
-            store.put("tied", 1).lease(&lease).await.unwrap();
-            assert!(store.put("timed", 5).keep_ttl().await.unwrap_err().is(Cause::Invalid));
-            for key in ["timed", "tied"] {
-                let mut once = Some(1_u64);
-                let add = |old: Option<u64>| old.unwrap() + once.take().unwrap();
-                assert_eq!(store.update(key, add).await.unwrap().value.as_json(), "2");
-            }
-            assert!(store.get("timed").await.unwrap().unwrap().ttl > Some(HOUR / 2));
-            lease.revoke().await.unwrap();
-            assert_eq!(store.get("tied").await, Ok(None));
-        });
-    }
 }
 
 /// Keeps out a rejection because of an idempotency key that the caller never gave.

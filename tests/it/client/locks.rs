@@ -68,13 +68,13 @@ fn waiting_command(cluster: &Cluster, ttl: &str, script: &str) -> Child {
     child
 }
 
-/// Keeps out a queue that lets a waiter past a holder of 0.3.0, and a waiter that gives up and leaves its ticket.
+/// Keeps out a queue that lets a waiter past a holder without a ticket, and a waiter that gives up and leaves its ticket.
 fn programs_commands_and_holders_without_a_queue_take_turns(cluster: Store) {
     let store = builder(urls(&cluster)).build().unwrap();
-    let as_released =
+    let by_hand =
         |version| store.put("job", json!({"holder": "old", "id": "1"})).if_version(version).ttl(HOUR);
     run(async {
-        let token = as_released(0).await.unwrap();
+        let token = by_hand(0).await.unwrap();
         let mut observer = store.observe("job").await.unwrap();
         let mut stopped = waiting_command(&cluster, "1h", "exit 1");
         let txn = r#"{\"if\":[$QUORATE_LOCK_HELD],\"then\":[{\"op\":\"write\",\"key\":\"k\",\"value\":1}]}"#;
@@ -85,10 +85,10 @@ fn programs_commands_and_holders_without_a_queue_take_turns(cluster: Store) {
             keys_become(&store, TICKETS, 3).await;
             kill_process(pid_of(stopped.id()), Signal::TERM).unwrap();
             assert_eq!(stopped.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
-            let renewed = as_released(token).await.unwrap();
+            let renewed = by_hand(token).await.unwrap();
             store.delete("job").if_version(renewed).await.unwrap();
         });
-        assert!(as_released(0).await.unwrap_err().is(Cause::Conflict));
+        assert!(by_hand(0).await.unwrap_err().is(Cause::Conflict));
         let (code, said) = end(command);
         assert!(code == 0 && store.get("k").await.unwrap().is_some(), "{code}: {said}");
         for holder in ["old", "command", "program"] {

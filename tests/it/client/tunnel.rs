@@ -1,4 +1,4 @@
-//! A TCP tunnel to a node, which counts requests, and can hold one back or garble a parameter.
+//! A TCP tunnel to a node, which counts requests, and can hold one back.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -24,7 +24,6 @@ struct State {
     /// The number of the request to hold back, and its bytes.
     stalls_at: AtomicUsize,
     stalled: Mutex<Vec<u8>>,
-    garbled: Mutex<Option<&'static str>>,
 }
 
 impl Tunnel {
@@ -59,11 +58,6 @@ impl Tunnel {
         self.state.stalls_at.store(number, SeqCst);
     }
 
-    /// Makes the node reject this parameter as unknown, as an older one would.
-    pub(super) fn garble(&self, parameter: &'static str) {
-        *self.state.garbled.lock() = Some(parameter);
-    }
-
     pub(super) fn has_stalled(&self) -> bool {
         !self.state.stalled.lock().is_empty()
     }
@@ -87,10 +81,6 @@ fn forward(mut client: TcpStream, node: SocketAddr, state: &State) -> io::Result
     thread::spawn(move || io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
     let (mut buffer, mut is_stalled) = ([0; 8_192], false);
     while let Ok(length @ 1..) = client.read(&mut buffer) {
-        let garbled = *state.garbled.lock();
-        if let Some(at) = garbled.and_then(|name| memchr::memmem::find(&buffer[..length], name.as_bytes())) {
-            buffer[at] = b'x';
-        }
         let bytes = &buffer[..length];
         if bytes.starts_with(b"GET /") || bytes.starts_with(b"POST /") {
             is_stalled = state.requests.fetch_add(1, SeqCst) + 1 == state.stalls_at.load(SeqCst);

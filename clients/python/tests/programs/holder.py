@@ -1,4 +1,4 @@
-"""holder.py NAME TTL COMMAND…: like `quorate lock`, with the calls that every release of the client has."""
+"""holder.py NAME TTL COMMAND…: like `quorate lock`, with the Python client."""
 
 import os
 import signal

@@ -19,7 +19,7 @@ pub(super) const MAY_BE_MADE: &str =
 pub struct Response {
     pub status: u16,
     pub body: Bytes,
-    /// The history that the versions of a listing or a watch belong to. Nodes before 0.4.0 name none.
+    /// The history that the versions of a listing or a watch belong to.
     pub(crate) history_id: Option<String>,
 }
 

@@ -21,7 +21,7 @@ def history(
     """Returns the newest changes of a key, of a `prefix` or of all keys, each with the value that it replaced.
 
     A page has up to `limit` changes, by default 100, and about 1 MiB. For the next one, pass its `next` as `before`.
-    It needs a leader, and nodes from 0.9.0 on.
+    It needs a leader.
     """
     query = {"key": key, "prefix": prefix, "before": before, "limit": limit}
     page = yield from session.send(Request("/history", query), session.deadline(timeout))

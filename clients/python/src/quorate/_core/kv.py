@@ -16,7 +16,6 @@ from .._types import (
 )
 from .clock import now, pauses
 from .codec import decode_value, duration_text, encode_object, encode_value, lease_id, seconds
-from .lease import lease_of
 from .request import Json, Request
 from .session import Session
 from .steps import Await, Steps, Wait
@@ -102,8 +101,7 @@ def put(
     With `if_version` it is a compare-and-swap, which raises `Conflict` unless the key is at that version; 0 means that
     it must not exist. The key is deleted after `ttl`, or with its `lease`; a `put` without them makes it permanent.
 
-    With `keep_ttl`, the key keeps its expiry or its lease, and `ttl` or `lease` applies only if it has neither. Nodes
-    up to 0.4.0 reject that.
+    With `keep_ttl`, the key keeps its expiry or its lease, and `ttl` or `lease` applies only if it has neither.
     """
     query = {
         "if_version": if_version,
@@ -175,7 +173,7 @@ def update(
 
     Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with its
     lease if that lives, or else the TTL that it had left, at least 1 s. A key that was missing from the start is
-    created without a TTL. At nodes up to 0.4.0 each update leaves at least 1 s, so frequent ones keep a key alive.
+    created without a TTL.
 
     With `keep_ttl`, `ttl` or `lease` applies only to a key that has neither, as in `put`.
 
@@ -192,24 +190,10 @@ def update(
         version = yield from put(session, key, value, if_version=found.get("version", 0), **options)
         return Entry(key, value, version, ttl=None if expiry.get("ttl") is None else seconds(expiry["ttl"], "ttl"))
 
-    def swap_keeping(found: Json, value: Any, expires_at: float | None) -> Steps[Entry]:
-        try:
-            entry = yield from swap(found, value, keep_ttl=True)
-            return replace(entry, ttl=None if expires_at is None else max(expires_at - now(), 0))
-        except Rejected as error:
-            if error.code != "invalid_request":
-                raise
-        # The node may not know `keep_ttl`. `Rejected` rules out every attempt, so the value is not applied twice.
-        if expires_at is not None:
-            return (yield from swap(found, value, ttl=max(expires_at - now(), _TTL_MIN_S)))
-        return (yield from swap(found, value, lease=(yield from _lease(session, found, end or session.deadline()))))
-
     while True:
         found = yield from _read(session, key, "session", end or session.deadline())
         read_at, is_leased = now(), found.get("leased")
         left = None if is_leased else _ttl(found)
-        if keeps_expiry and found and left is None and not (is_leased or session.reads_tell_leases):
-            is_leased = yield from _is_leased(session, key, end or session.deadline())
         value = function(decode_value(found))
         if inspect.isawaitable(value):
             value = yield Await(value)
@@ -224,7 +208,8 @@ def update(
             if left is None and not is_leased:
                 return (yield from swap(found, value, ttl=None if found else last_ttl))
             last_ttl, last_lease = max(left or 0, _TTL_MIN_S), found.get("lease")
-            return (yield from swap_keeping(found, value, None if left is None else read_at + left))
+            entry = yield from swap(found, value, keep_ttl=True)
+            return replace(entry, ttl=None if left is None else max(read_at + left - now(), 0))
         except Rejected as error:
             if not (isinstance(error, Conflict) or (keeps_expiry and error.code == "lease_not_found")):
                 raise
@@ -236,33 +221,8 @@ def update(
         yield Wait(again_at)
 
 
-def _is_leased(session: Session, key: str, deadline: float) -> Steps[bool]:
-    """A node of 0.3.0 tells that only in a listing. Older ones reject the question."""
-    request = Request("/data", {"prefix": key, "limit": 1, "expiry": True})
-    try:
-        listing = yield from session.read(request, "session", deadline)
-    except Rejected as error:
-        if error.code != "invalid_request":
-            raise
-        return False
-    session.reads_tell_leases = "history_id" in listing
-    return bool(listing["data"].get(key, {}).get("leased"))
-
-
 def _time_left(end: float | None) -> float | None:
     left = None if end is None else end - now()
     if left is not None and left <= 0:
         raise Unavailable("the update has run out of time, and nothing was stored", code="timeout")
     return left
-
-
-def _lease(session: Session, found: Json, deadline: float) -> Steps[str]:
-    """The lease of an entry. A read names it from 0.4.0 on, and only to a token that may use it."""
-    key = found["key"]
-    if lease := found.get("lease") or (yield from lease_of(session, key, deadline)):
-        return str(lease)
-    version = (yield from _read(session, key, "latest", deadline)).get("version", 0)
-    if version != found["version"]:
-        raise Conflict(f"{key} has changed during the update", version=version)
-    message = f"{key} has a lease that the node does not name, nothing was stored: give `ttl` or `lease`"
-    raise Rejected(message, code="invalid_request")

@@ -5,7 +5,7 @@ from .._types import Duration, HasId
 from .clock import now
 from .codec import duration_text, encode_object, lease_id
 from .hold import RETRY_PAUSE_S, Hold, log
-from .request import Json, Request
+from .request import Request
 from .session import Session
 from .steps import Steps, Wait
 
@@ -31,27 +31,6 @@ def revoke(
     is_found = yield from _is_found(session.change(Request("/lease/revoke", body=body), idempotency_key, deadline))
     yield from session.cover_unversioned(deadline)
     return is_found
-
-
-def lease_of(session: Session, key: str, deadline: float) -> Steps[str | None]:
-    """Searches the leases that the token may see for that of a key."""
-
-    def ask(path: str, **query: str | None) -> Steps[Json]:
-        try:
-            return (yield from session.send(Request(path, query), deadline))
-        except Rejected as error:
-            if error.status not in (403, 404):
-                raise
-            return {}
-
-    after = None
-    while True:
-        page = yield from ask("/leases", after=after)
-        for found in page.get("leases", ()):
-            if key in (yield from ask("/lease", lease=found["lease"])).get("keys", ()):
-                return str(found["lease"])
-        if not (after := page.get("next")):
-            return None
 
 
 def _grant(ttl: Duration) -> Request:

@@ -144,8 +144,8 @@ class LockHold(Hold):
             try:
                 done = yield from self._creation.send(request, self._deadline())
             except Rejected as error:
-                # A node before 0.4.0 denies the ticket to a token for some prefixes, but not the lock.
-                if not (leave and error.status in (400, 403)):
+                # The delete of the ticket is one operation too many for TXN_OPS_MAX=1.
+                if not (leave and error.status == 400):
                     raise
                 return self._ticket.give_up(error)
             sent_at = self._creation.sent_at

@@ -37,8 +37,6 @@ class Session:
         self.timeout = timeout
         # A dead connection must leave time for a new one.
         self.patience = timeout / 3
-        # The nodes are of 0.4.0 or later, whose reads tell the lease of a key.
-        self.reads_tell_leases = False
         # The highest version that a response has shown.
         self.version = 0
         self._fences = settings.fences
@@ -107,7 +105,7 @@ class Session:
         query = {"prefix": read.query.get("key") or read.query.get("prefix"), "limit": 1, "keys_only": True}
         own = (yield from self.send(Request("/data", query), deadline)).get("history_id")
         for history, version in self._fences:
-            # Nodes before 0.4.0 have no id.
+            # Without both ids, the lock may be of this cluster.
             if history == own or None in (history, own):
                 self.observe(version)
         self._fences = []

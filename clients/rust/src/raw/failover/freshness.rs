@@ -91,7 +91,7 @@ impl<'a> Freshness<'a> {
                 (Some(meant), Some(own)) if meant != own => continue,
                 _ if version >= fence.version => {}
                 (Some(_), Some(_)) => self.wait_for(fence.version, transport, url).await?,
-                // Without ids, as before 0.4.0, only its leader can tell a lag from another cluster.
+                // Without both ids, only its leader can tell a lag from another cluster.
                 _ => return self.catch_up(transport, url).await.map(Some),
             }
             needed = needed.max(Some(fence.version));

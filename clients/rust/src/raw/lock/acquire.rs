@@ -155,10 +155,8 @@ impl Contender {
         }
         let (response, sent_at) = match self.claim.settle(&self.request_nodes()).await {
             Ok(Some(settled)) => settled,
-            // The ticket may be the cause, as at an older node during an upgrade.
-            Err(error)
-                if (error.is(Cause::Denied) || error.is(Cause::Invalid)) && self.queue.ticket().is_some() =>
-            {
+            // The ticket may be the cause: its delete is one operation too many for `TXN_OPS_MAX=1`.
+            Err(error) if error.is(Cause::Invalid) && self.queue.ticket().is_some() => {
                 self.queue.give_up(error).await;
                 return Ok(None);
             }

@@ -12,14 +12,14 @@ use crate::raw::{Attempts, Effect, NodeRequest, Nodes, QueryParams, millis};
 use crate::read::Listing;
 use crate::{Cause, Compare, Entry, Error, Op, Result, Txn};
 
-/// Nodes of every release let clients write below `_quorate/probe/`, and leave those keys out of listings and watches.
+/// Nodes let clients write below `_quorate/probe/`, and leave those keys out of listings and watches.
 pub const QUEUE_PREFIX: &str = "_quorate/probe/lock/";
 
 /// A dead waiter blocks a free lock for this long. A live one loses nothing but time if its ticket expires.
 const TICKET_TTL_MAX: Duration = Duration::from_secs(5);
 
 /// A ticket's key ends with this much of the holder's name, for people who look at the queue. Its value cannot
-/// carry the name, because clients of 0.4.0 ignore a ticket whose value is no number.
+/// carry the name, because waiters ignore a ticket whose value is no number.
 const HOLDER_CHARS_MAX: usize = 64;
 
 /// One contender's place in the queue.
