@@ -45,7 +45,7 @@ pub(crate) struct WriteBody<'a> {
     pub(crate) value: Option<&'a RawValue>,
     /// The bytes of a write whose `value` is missing or null. An empty string next to null stores null.
     pub(crate) value_base64: Option<Cow<'a, str>>,
-    /// It belongs in the query. Releases accept any such field, so it is not rejected.
+    /// `keep_ttl`, which counts in the body as it does in the query.
     #[schema(ignore)]
     pub(crate) keeps_ttl: bool,
     /// The error for the first other field that must not be ignored.
@@ -74,31 +74,36 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
-        let (mut key, mut value, mut bytes, mut misplaced) = (None, None, Vec::new(), None);
+        let (mut key, mut value, mut bytes, mut misplaced) = (None, None, None, None);
         let mut keeps_ttl = false;
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
                 "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
                 "value" if value.is_some() => return Err(de::Error::duplicate_field("value")),
+                "value_base64" if bytes.is_some() => return Err(de::Error::duplicate_field("value_base64")),
                 "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
                 "value" => value = Some(fields.next_value()?),
-                "value_base64" => bytes.push(fields.next_value::<&RawValue>()?),
+                "value_base64" => bytes = Some(fields.next_value::<&RawValue>()?),
                 "keep_ttl" => keeps_ttl = fields.next_value::<&RawValue>()?.get() == "true",
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
                 other => misplaced = misplaced.or_else(|| check_field(other).err()),
             }
         }
-        // Up to 0.3.0 it is an unknown field, which a body may have with any content.
-        let value_base64 = match (value.map(RawValue::get), &*bytes) {
-            (None | Some("null"), [bytes]) => {
-                let text = serde_json::from_str(bytes.get()).ok().map(|Text(text)| text);
-                // A struct may send an empty string for a field that is not set.
-                text.filter(|text| {
-                    value.is_none() || (!text.is_empty() && value_or_bytes(None, Some(text)).is_ok())
-                })
+
+        let text: Option<Text<'_>> = serde_json::from_str(bytes.map_or("null", RawValue::get))
+            .map_err(|_| de::Error::custom("`value_base64` must be a string"))?;
+        let text = text.map(|Text(text)| text);
+        let value_base64 = match value.map(RawValue::get) {
+            None => text,
+            // A struct may send an empty string for a field that is not set.
+            Some("null") => text.filter(|text| !text.is_empty()),
+            // `value` wins, but a malformed field is an error all the same.
+            Some(_) => {
+                value_or_bytes(None, text.as_deref()).map_err(de::Error::custom)?;
+                None
             }
-            _ => None,
         };
+
         Ok(WriteBody {
             key: key.ok_or_else(|| de::Error::missing_field("key"))?,
             value,

@@ -160,17 +160,14 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
                 assert!(shown["value"].is_object() && shown.get("value_base64").is_none(), "{shown}");
             }
         }
-        for unknown in [json!("AAH/"), json!("no base64"), json!(true)] {
-            let body = json!({"key": "both", "value": 1, "value_base64": unknown});
-            assert_eq!(post("/write", &body)["value"], 1, "as in 0.3.0");
+        for unused in [json!("AAH/"), json!(""), Value::Null] {
+            let body = json!({"key": "both", "value": 1, "value_base64": unused});
+            assert_eq!(post("/write", &body)["value"], 1);
             assert_eq!(post("/delete", &body)["status"], "success");
         }
-        for (sent, stored) in [
-            (json!("AAEC"), &b"\0\x01\x02"[..]),
-            (json!("no base64"), b"null"),
-            (json!(""), b"null"),
-            (Value::Null, b"null"),
-        ] {
+        for (sent, stored) in
+            [(json!("AAEC"), &b"\0\x01\x02"[..]), (json!(""), b"null"), (Value::Null, b"null")]
+        {
             post("/write", &json!({"key": "both", "value": null, "value_base64": sent}));
             assert_eq!(get_bytes(leader, "/kv/both", "").1, stored);
         }
@@ -184,6 +181,12 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             ("/write", json!({"key": "k", "value_base64": "no base64"})),
             ("/write", json!({"key": "k", "value_base64": null})),
             ("/write", json!({"key": "k", "value_base64": 7})),
+            ("/write", json!({"key": "k", "value": null, "value_base64": "no base64"})),
+            ("/write", json!({"key": "k", "value": null, "value_base64": 7})),
+            ("/write", json!({"key": "k", "value": 1, "value_base64": "no base64"})),
+            ("/write", json!({"key": "k", "value": 1, "value_base64": true})),
+            ("/delete", json!({"key": "k", "value_base64": "no base64"})),
+            ("/api/command", json!({"op": "write", "key": "k", "value": null, "value_base64": "A"})),
             ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "A"}]})),
             ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "", "value": 1}]})),
             ("/txn", json!({"then": [{"op": "delete", "key": "k", "value_base64": ""}]})),
@@ -192,6 +195,9 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             let (status, text) = node.text("POST", route, Some(&body.to_string()));
             assert!(status == 400 && text.contains("value_base64"), "{body}: {text}");
         }
+        let twice = r#"{"key":"k","value":null,"value_base64":"AA","value_base64":"AQ"}"#;
+        let (status, text) = node.text("POST", "/write", Some(twice));
+        assert!(status == 400 && text.contains("duplicate field `value_base64`"), "{text}");
         assert_eq!(get("/read?key=k")["version"], version);
         assert_eq!(put(node, "/kv/k?base64=true", BYTES, b"abc").json()["value_base64"], "YWJj");
     });

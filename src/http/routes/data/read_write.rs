@@ -215,14 +215,14 @@ impl KeyChange {
         }
 
         let value = parsed.value.map(|value| Value::from_json_text(value.get()));
-        let value = match value_or_bytes(value, parsed.value_base64.as_deref()) {
+        let value = match value_or_bytes(value, parsed.value_base64.as_deref())? {
             _ if op == CommandOp::Delete => None,
-            Ok(None) => {
+            None => {
                 return Err(ApiError::invalid(
                     "missing field `value`: send {\"key\":…,\"value\":<any JSON>}; null is a value too, and bytes go into `value_base64`, as one string",
                 ));
             }
-            value => value?,
+            value => value,
         };
         Ok(KeyChange { key: parsed.key.into(), value, options, retry })
     }
