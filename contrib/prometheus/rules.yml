@@ -38,11 +38,8 @@ groups:
             A write needs more followers than are up. `quorate status` names those that are down: restart them. If their data is
             lost, see docs/operations.md#replace, or in raft mode docs/operations.md#lost-quorum-raft-mode.
 
-      # The second line is for nodes of version 0.1.0, which lack the first metric.
       - alert: QuorateWritesRefused
-        expr: |
-          sum by (job, cluster) (rate(quorate_writes_unavailable_total[2m])) > 0
-          or sum by (job, cluster) (rate(quorate_http_requests_total{route=~"/write|/delete", code="503"}[2m])) > 0
+        expr: sum by (job, cluster) (rate(quorate_writes_unavailable_total[2m])) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -190,9 +187,7 @@ groups:
             to another disk, see docs/operations.md#replace.
 
       - alert: QuorateDiskFull
-        # Older releases lack quorate_disk_needed_bytes.
-        expr: >-
-          1 - (quorate_disk_available_bytes - quorate_disk_needed_bytes or quorate_disk_available_bytes) / quorate_disk_size_bytes > 0.8
+        expr: 1 - (quorate_disk_available_bytes - quorate_disk_needed_bytes) / quorate_disk_size_bytes > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:

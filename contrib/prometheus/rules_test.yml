@@ -30,7 +30,7 @@ tests:
       - { series: 'quorate_backup_age_seconds{job="quorate", cluster="c", instance="leader"}', values: 0+15x80 }
       - { series: 'quorate_backup_interval_seconds{job="quorate", cluster="c", instance="leader"}', values: 3600x80 }
       # Refusals that ended long ago.
-      - { series: 'quorate_http_requests_total{job="quorate", cluster="c", instance="leader", route="/write", code="503"}', values: 7x80 }
+      - { series: 'quorate_writes_unavailable_total{job="quorate", cluster="c", instance="leader"}', values: 7x80 }
       - { series: 'quorate_quorum_timeouts_total{job="quorate", cluster="c", instance="leader"}', values: 7x80 }
       - { series: 'quorate_http_request_duration_seconds_bucket{job="quorate", cluster="c", instance="leader", route="/write", le="0.004"}', values: 0+900x80 }
       - { series: 'quorate_http_request_duration_seconds_bucket{job="quorate", cluster="c", instance="leader", route="/write", le="+Inf"}', values: 0+900x80 }
@@ -99,7 +99,7 @@ tests:
       - { series: 'quorate_follower_up{job="quorate", cluster="c", instance="leader", follower="f3"}', values: 1x40 0x40 }
       - { series: 'quorate_follower_up{job="quorate", cluster="c", instance="leader", follower="f4"}', values: 1x80 }
       - { series: 'quorate_follower_up{job="quorate", cluster="c", instance="leader", follower="f5"}', values: 1x80 }
-      - { series: 'quorate_http_requests_total{job="quorate", cluster="c", instance="leader", route="/write", code="503"}', values: 0x40 0+30x40 }
+      - { series: 'quorate_writes_unavailable_total{job="quorate", cluster="c", instance="leader"}', values: 0x40 0+30x40 }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -190,8 +190,10 @@ tests:
     input_series:
       - { series: 'quorate_disk_size_bytes{job="quorate", cluster="c", instance="n1"}', values: 1000x80 }
       - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n1"}', values: 220x20 190x60 }
+      - { series: 'quorate_disk_needed_bytes{job="quorate", cluster="c", instance="n1"}', values: 0x80 }
       - { series: 'quorate_disk_size_bytes{job="quorate", cluster="c", instance="n2"}', values: 1000x80 }
       - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n2"}', values: 220x80 }
+      - { series: 'quorate_disk_needed_bytes{job="quorate", cluster="c", instance="n2"}', values: 0x80 }
       - { series: 'quorate_disk_size_bytes{job="quorate", cluster="c", instance="n3"}', values: 1000x80 }
       - { series: 'quorate_disk_available_bytes{job="quorate", cluster="c", instance="n3"}', values: 500x80 }
       - { series: 'quorate_disk_needed_bytes{job="quorate", cluster="c", instance="n3"}', values: 280x20 310x60 }

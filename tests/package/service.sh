@@ -41,7 +41,7 @@ has_data() {
 
 eventually systemctl is-active multi-user.target
 
-step "an upgrade from a release with a conffile, and its rollback, ask nothing and keep the settings"
+step "an upgrade from a release with a conffile asks nothing and keeps the settings"
 for file in /mnt/settings/*.env; do
   rm -rf /tmp/released
   dpkg-deb --raw-extract "$package" /tmp/released
@@ -53,38 +53,30 @@ for file in /mnt/settings/*.env; do
   for edit in "" CLUSTER_TOKEN=secret; do
     apt_get install /tmp/released.deb
     printf %s "$edit" >>$settings
-    for next in "$package" /tmp/released.deb "$package"; do
-      apt_get install --allow-downgrades "$next" </dev/null
-      same "$(stat --format %a $settings) $(cat $settings)" "600 $(cat "$file" && echo "$edit")"
-    done
+    apt_get install "$package" </dev/null
+    same "$(stat --format %a $settings) $(cat $settings)" "600 $(cat "$file" && echo "$edit")"
     apt_get purge quorate
     test ! -e /etc/quorate
   done
 done
 
-step "upgrades and rollbacks keep a link to the directory of the settings"
-# 0.6.0 has no preinst, and nothing in /etc.
-dpkg-deb --raw-extract "$package" /tmp/0.6.0
-rm -rf /tmp/0.6.0/{etc,DEBIAN/{conffiles,preinst}}
-sed -i 's/^Version: .*/Version: 0.6.0-1/' /tmp/0.6.0/DEBIAN/control
-dpkg-deb -Znone --build /tmp/0.6.0 /tmp/0.6.0.deb >/dev/null
-for first in /tmp/released.deb /tmp/0.6.0.deb; do
-  apt_get install "$first"
-  mv /etc/quorate /srv/settings
-  ln -s ../srv/settings /etc/quorate
-  echo CLUSTER_TOKEN=secret >$settings
-  for next in "$package" "$first" "$package" /tmp/0.6.0.deb; do
-    apt_get install --allow-downgrades "$next" </dev/null
-    same "$(readlink /etc/quorate*) $(cat $settings)" "../srv/settings CLUSTER_TOKEN=secret"
-  done
-
-  # As if it were not mounted.
-  rm -r /srv/settings
-  apt_get install "$package"
-  same "$(readlink /etc/quorate*)" ../srv/settings
-  apt_get purge quorate
-  rm -f /etc/quorate
+step "upgrades keep a link to the directory of the settings"
+apt_get install /tmp/released.deb
+mv /etc/quorate /srv/settings
+ln -s ../srv/settings /etc/quorate
+echo CLUSTER_TOKEN=secret >$settings
+# First from a package that owns the directory, then from one that does not.
+for _ in 1 2; do
+  apt_get install --reinstall "$package" </dev/null
+  same "$(readlink /etc/quorate*) $(cat $settings)" "../srv/settings CLUSTER_TOKEN=secret"
 done
+
+# As if it were not mounted.
+rm -r /srv/settings
+apt_get install --reinstall "$package"
+same "$(readlink /etc/quorate*)" ../srv/settings
+apt_get purge quorate
+rm -f /etc/quorate
 
 step "installation starts nothing"
 # The same files under a lower version, to upgrade from.

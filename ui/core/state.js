@@ -73,7 +73,6 @@ function publish() {
   emit("status", {
     ...status,
     nodes,
-    writes: status.writes ?? latest.serving.writes, // a leader of an older release has none
     isSecondHand: Boolean(successor),
     isCutOff: Boolean(successor && own && own.leader !== successor.leader),
   });

@@ -71,7 +71,7 @@ async function ask(node) {
 function isNeeded() {
   const { mode, role, writes, isSecondHand } = latest.status;
   // In trouble the serving node may be the one that is cut off, and the others may have a leader.
-  const isInDoubt = isSecondHand || role !== "leader" || writes?.state === "stopped";
+  const isInDoubt = isSecondHand || role !== "leader" || writes.state === "stopped";
   return isShown("cluster") || (mode === "raft" && (isShown("replication") || isInDoubt));
 }
 

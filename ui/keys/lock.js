@@ -38,7 +38,7 @@ export async function lockOf(key, { session, value, expiresAt }) {
   // A ticket's value is its rank, or 0 while its version is. Another `#` belongs to the name of another lock.
   const tickets = Object.entries(data ?? {}).sort(([, a], [, b]) => (a.value || a.version) - (b.value || b.version));
   const waiters = tickets.flatMap(([name]) => {
-    // Clients before 0.5.0 give only their id.
+    // A ticket has only the id if the holder's name would exceed MAX_KEY_BYTES.
     const [, id, holder] = /^([^#=]*)=?([^#]*)$/.exec(name.slice(prefix.length)) ?? [];
     return id === undefined || id === own.id ? [] : [holder || `id ${id.slice(0, 8)}`];
   });

@@ -42,10 +42,9 @@ function showFacts() {
 
 /** @type {(nodes: import("../core/nodes.js").ClusterNode[]) => void} */
 function offerNodes(nodes) {
-  const address = (node) => node.client_url ?? node.url;
   const running = nodes.filter((node) => node.state !== "down" && !views.get(nodeName(node))?.isUnreachable);
-  const others = running.filter((node) => node.node_id !== latest.serving?.node_id && /^https?:/.test(address(node)));
-  keepRows($("other-nodes"), others, nodeName, (node) => el("a", { href: address(node) }, nodeName(node)));
+  const others = running.filter((node) => node.node_id !== latest.serving?.node_id && /^https?:/.test(node.client_url));
+  keepRows($("other-nodes"), others, nodeName, (node) => el("a", { href: node.client_url }, nodeName(node)));
 }
 
 on("status", ({ writes, isCutOff }) => {

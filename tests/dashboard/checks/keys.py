@@ -208,7 +208,7 @@ def a_lock_shows_its_holder_and_waiters_and_no_change_takes_it_unasked(page: Pag
             question(page).dismiss()
             assert words in asked and "Ada" not in asked, asked
         assert json.loads(stored(page, "jobs/nightly"))["value"] == held
-        # Clients of 0.4.0 give no name.
+        # A ticket may have no name.
         nameless = "_quorate/probe/lock/jobs/nightly#0123456789abcdef"
         put(page, nameless, "0", "ttl=1m")
         page.view("keys")
