@@ -62,16 +62,12 @@ impl Session {
     }
 
     pub(super) async fn token(&self) -> Result<Token, CliError> {
-        match self.send(&NodeRequest::get("/api/whoami")).await? {
-            // A release without tokens.
-            response if response.status == 404 => Ok(Token::default()),
-            response => parse(&response, Effect::Read),
-        }
+        self.call(&NodeRequest::get("/api/whoami")).await
     }
 }
 
 /// What the caller may do.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Token {
     pub role: Option<String>,
     /// Empty for all keys.

@@ -89,11 +89,6 @@ impl Page {
             .with("history_id", previous.and_then(|page| page.node.history_id.as_ref()));
 
         let response = session.send(&NodeRequest::Get { path: "/history", query }).await?;
-        if response.status == 404 {
-            let problem =
-                "a node before 0.9.0 keeps no key history. `quorate revert --backup FILE` needs none";
-            return Err(CliError::Failed(problem.into()));
-        }
         Ok(Page {
             history: parse(&response, Effect::Read)?,
             node: parse(&response, Effect::Read)?,

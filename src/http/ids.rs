@@ -1,6 +1,4 @@
 //! The ids with which a client says which cluster a request is meant for, and of which history its versions are.
-//!
-//! They travel in headers, which earlier releases ignore, so a client can send them to a node of any version.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;

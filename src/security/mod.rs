@@ -170,11 +170,6 @@ impl Security {
         self.0.tokens.is_some()
     }
 
-    /// Returns true if `CLUSTER_TOKEN_FILE` has a comment.
-    pub(crate) fn has_token_comments(&self) -> bool {
-        self.0.cluster_tokens.as_ref().is_some_and(|file| !file.get().comments.is_empty())
-    }
-
     /// Returns true if clients need a token or a certificate.
     pub(crate) fn authenticates_clients(&self) -> bool {
         self.has_tokens() || self.0.settings.clients.len() > 2

@@ -1,7 +1,6 @@
 //! The reader's form of `/health`, `/api/status` and `/api/events`, for the `quorate` commands.
 //!
-//! Every field may be missing, so that a node of any release is understood. One that some release or role lacks is an `Option`: its
-//! absence must not pass for a good value.
+//! A field that some mode or role lacks is an `Option`: its absence must not pass for a good value.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -54,11 +53,8 @@ pub struct Health {
     pub backup: Option<Backup>,
     /// Absent without certificates and tokens.
     pub security: Option<Security>,
-    pub access: Option<Access>,
-    pub timing: Option<Timing>,
     pub shared_settings: Option<BTreeMap<String, String>>,
     pub ignored_settings: Vec<String>,
-    pub rollback_obstacles: Option<Vec<RollbackObstacle>>,
 }
 
 impl Health {
@@ -68,11 +64,6 @@ impl Health {
 
     pub fn has_disk(&self) -> bool {
         self.term.is_some() || self.synced_version.is_some()
-    }
-
-    /// The version of the program. Only 0.1.0 does not name itself.
-    pub fn release(&self) -> &str {
-        self.build.as_ref().map_or("0.1.0", |build| &build.version)
     }
 
     pub fn mismatches(&self) -> &[Mismatch] {
@@ -85,6 +76,18 @@ impl Health {
     }
 }
 
+/// The fields of `GET /health` that every node gives to a caller with access, in any mode and role.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Details {
+    pub build: Build,
+    pub store: Store,
+    pub state_hash: StateHash,
+    pub access: Access,
+    pub timing: Timing,
+    pub shared_settings: BTreeMap<String, String>,
+    pub rollback_obstacles: Vec<RollbackObstacle>,
+}
+
 /// `GET /api/status`, and the event `status`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -95,9 +98,7 @@ pub struct Status {
     pub term: Option<u64>,
     pub write_quorum: Option<usize>,
     pub synchronous: Option<String>,
-    /// All that a release without `writes` says about them.
-    pub verdict: String,
-    pub writes: Option<Writes>,
+    pub writes: Writes,
     pub nodes: Vec<Member>,
 }
 
@@ -152,13 +153,11 @@ pub struct Writes {
 #[derive(Clone, Debug, Deserialize)]
 pub struct LeaderSettings {
     pub followers: Vec<String>,
-    #[serde(default)]
     pub client_urls: Vec<String>,
     pub write_quorum: usize,
     pub max_tail: u64,
     pub durability: String,
-    pub epoch: Option<String>,
-    #[serde(default)]
+    pub epoch: String,
     pub revision: u64,
     pub cluster: Option<String>,
 }
@@ -168,8 +167,6 @@ pub struct LeaderSettings {
 #[serde(default)]
 pub struct Recovery {
     pub epoch: String,
-    /// Absent in older nodes, which always spoke of a loss.
-    pub overdue: Option<bool>,
     pub message: String,
 }
 

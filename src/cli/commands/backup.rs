@@ -139,26 +139,16 @@ async fn begin(
         }
     };
     let started = match get(if allow_stale { "/backup" } else { "/backup?fresh=true" }).await? {
-        // A node of 0.1.0 does not know `fresh`.
-        Downloaded::Refused(answer) if answer.status == 400 && !allow_stale => {
-            match get("/ready?sync=5s").await? {
-                Downloaded::Begun(_) => get("/backup").await?,
-                not_ready @ Downloaded::Refused(_) => not_ready,
-            }
-        }
         Downloaded::Refused(answer) if allow_stale && has_gaps(&answer) => {
-            match get("/backup?gaps=true").await? {
-                begun @ Downloaded::Begun(_) => {
-                    let cause = refused(&answer, Effect::Read);
-                    remark(&format!(
-                        "the backup may have gaps, so save the other followers too: {}",
-                        cause.message()
-                    ));
-                    begun
-                }
-                // Older releases do not know `gaps`.
-                Downloaded::Refused(_) => Downloaded::Refused(answer),
+            let started = get("/backup?gaps=true").await?;
+            if matches!(started, Downloaded::Begun(_)) {
+                let cause = refused(&answer, Effect::Read);
+                remark(&format!(
+                    "the backup may have gaps, so save the other followers too: {}",
+                    cause.message()
+                ));
             }
+            started
         }
         started => started,
     };

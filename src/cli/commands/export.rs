@@ -122,12 +122,7 @@ async fn start_listing(session: &Session, prefix: &str, target: &Target) -> Resu
     match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
         Downloaded::Begun(download) => Ok(download),
         Downloaded::Refused(response) => {
-            Err(match refused(&check_origin(url, response, Effect::Read)?, Effect::Read) {
-                CliError::Usage(message) => CliError::Failed(format!(
-                    "{message}\nA node of an older release cannot export. `quorate import` also reads a file of `quorate backup`."
-                )),
-                error => error,
-            })
+            Err(refused(&check_origin(url, response, Effect::Read)?, Effect::Read))
         }
     }
 }

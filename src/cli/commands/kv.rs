@@ -321,12 +321,9 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
             .with("after", after.as_ref())
     };
     if target.json {
-        // Without `expiry`, an import of this would make every key permanent. Nodes before 0.3.0 reject it.
-        let mut answer =
+        // Without `expiry`, an import of this would make every key permanent.
+        let answer =
             target.get("/data", query(limit, &after).with("expiry", (!keys_only).then_some(true))).await?;
-        if answer.status == 400 {
-            answer = target.get("/data", query(limit, &after)).await?;
-        }
         return target.finish(&answer, Effect::Read, |_| Ok(String::new()));
     }
     // Read in pages, so that a large store does not fill the memory here. Each page shows its own moment.

@@ -64,8 +64,7 @@ pub(crate) struct TransferArgs {
 #[derive(Deserialize)]
 struct Members {
     members: Vec<MemberFields>,
-    /// Nodes before 0.7.0 name none.
-    term: Option<u64>,
+    term: u64,
 }
 
 impl Members {
@@ -74,7 +73,7 @@ impl Members {
     }
 }
 
-/// The response to a transfer, from 0.7.0 on.
+/// The response to a transfer.
 #[derive(Deserialize)]
 struct TransferBegun {
     term: u64,
@@ -90,7 +89,7 @@ struct MemberFields {
     replica: bool,
     is_leader: bool,
     storage_id: u64,
-    /// Nodes before 0.5.0 name none.
+    /// Only in the list of members.
     state: Option<String>,
 }
 
@@ -304,7 +303,7 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
     // The response comes when the transfer begins. It is over once the target leads, or any member in a later term.
     let begun = answer.as_ref().and_then(|answer| serde_json::from_slice::<TransferBegun>(&answer.body).ok());
     let is_over = |list: &Members| {
-        let is_later = begun.as_ref().is_some_and(|begun| list.term > Some(begun.term));
+        let is_later = begun.as_ref().is_some_and(|begun| list.term > begun.term);
         list.leader().is_some_and(|leader| leader.is(&node) || is_later)
     };
     let tell = |members: &[MemberFields]| match members.iter().find(|member| member.is_leader) {

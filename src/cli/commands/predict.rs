@@ -66,8 +66,6 @@ struct PredictionFields {
     write_quorum: Option<u64>,
     rows: usize,
     n_eff: usize,
-    /// Absent at nodes of earlier releases.
-    #[serde(default)]
     saturated: bool,
     quorums: Vec<QuorumFields>,
     #[serde(default)]

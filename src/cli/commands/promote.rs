@@ -58,8 +58,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     }
     let survey = Survey::begin_at(health, &args.target).await?;
     let Some((_, known)) = survey.newest() else {
-        let message =
-            "this follower does not know its cluster: it is blank, or runs an older release; ask another one";
+        let message = "this follower does not know its cluster: it is blank; ask another one";
         return Err(CliError::Failed(message.into()));
     };
     survey.check_gone()?;
@@ -147,11 +146,8 @@ impl Survey {
     }
 
     fn newest(&self) -> Option<(&Health, &LeaderSettings)> {
-        // 0.2.0 does not name the epoch of its settings, and has no `data_epoch` after a restart.
-        self.informed().map(|(_, health, known)| (health, known)).max_by_key(|(health, known)| {
-            let epoch = known.epoch.as_ref().or(health.data_epoch.as_ref()).or(health.epoch.as_ref());
-            (epoch.and_then(|epoch| epoch.parse::<Epoch>().ok()), known.revision)
-        })
+        let informed = self.informed().map(|(_, health, known)| (health, known));
+        informed.max_by_key(|(_, known)| (known.epoch.parse::<Epoch>().ok(), known.revision))
     }
 
     /// Fails if the old leader responds, or if any follower hears from a leader.

@@ -76,7 +76,10 @@ async fn best_informed(target: &Target) -> Result<Reached, CliError> {
 fn versions<'a>(nodes: impl Iterator<Item = &'a Health>) -> String {
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in nodes {
-        names.entry(node.release()).or_default().push(or_dash(&node.node_id));
+        // Without a token it tells only its status.
+        if let Some(build) = &node.build {
+            names.entry(&build.version).or_default().push(or_dash(&node.node_id));
+        }
     }
     names.iter().fold("\n".to_owned(), |text, (version, names)| {
         format!("{text}quorate {version} runs on {}\n", names.join(", "))
@@ -179,18 +182,17 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
         text.push('\n');
         text.extend([headline, detail].into_iter().chain(advice).map(|line| printable(line) + "\n"));
     }
-    if let Some(quorum) = health.write_quorum {
+    // In raft mode the verdict has already said it, in members.
+    if health.term.is_none()
+        && let Some(quorum) = health.write_quorum
+    {
         // The epoch of a leader that waits is not the one that a forced recovery names.
         let epoch = health.epoch.as_ref().filter(|_| health.recovery.is_none());
         let epoch = epoch.map(|epoch| format!("; epoch {epoch}")).unwrap_or_default();
-        // A raft member that does not lead knows the quorum, and not how far the others are. A leader's verdict
-        // has already said it, in members.
-        if health.term.is_none() || (!health.followers.is_empty() && health.writes.is_none()) {
-            text.push_str(&format!(
-                "\na write is acknowledged by {quorum} of {} followers{epoch}\n",
-                health.counted_followers().count()
-            ));
-        }
+        text.push_str(&format!(
+            "\na write is acknowledged by {quorum} of {} followers{epoch}\n",
+            health.counted_followers().count()
+        ));
     }
     if let Some(term) = health.term {
         text.push_str(&format!(
@@ -210,16 +212,12 @@ fn describe(url: &BaseUrl, health: &Health, own: &[Option<(BaseUrl, Health)>]) -
     {
         text.extend(own.message.iter().map(|message| format!("\n{}: {message}\n", or_dash(&own.node_id))));
     }
-    if let Some(Recovery { epoch, overdue, message }) = &health.recovery {
+    if let Some(Recovery { epoch, message }) = &health.recovery {
         // The node's own message says it too, with a few words before it.
         if !health.message.as_ref().is_some_and(|said| said.ends_with(message.as_str())) {
             text.push_str(&format!("\n{message}\n"));
         }
-        // Later releases name the command themselves, where it would help.
         let command = format!("quorate recover --accept-loss {epoch}");
-        if overdue.is_none() && !text.contains(&command) {
-            text.push_str(&format!("if they will never come back: {command}\n"));
-        }
         text = text.replace(&command, &format!("{command} --url {url}"));
     }
     text
@@ -237,10 +235,11 @@ mod tests {
     fn status_shows_all_nodes_and_what_a_leader_waits_for() {
         let health: Health = serde_json::from_str(
             r#"{"status":"recovering","role":"leader","node_id":"leader","version":7,"epoch":"9-0000000000000001",
-                "write_quorum":2,"message":"waits for http://b:2","followers":[
+                "write_quorum":2,"message":"waits: quorate recover --accept-loss 8-0000000000000001","followers":[
                 {"node_id":"f1","url":"http://a:1","state":"up","acked_version":7,"lag":0},
                 {"node_id":null,"url":"http://b:2","state":"down","acked_version":0,"lag":7}],
-                "recovery":{"epoch":"8-0000000000000001","missing":["http://b:2"],"message":"waits for http://b:2"}}"#,
+                "recovery":{"epoch":"8-0000000000000001","missing":["http://b:2"],
+                "message":"quorate recover --accept-loss 8-0000000000000001"}}"#,
         )
         .unwrap();
         let own =
@@ -253,8 +252,7 @@ mod tests {
              f1      follower  up                 7        0    http://a:1\n\
              -       follower  down, no response  -        7    http://b:2\n\
              \na write is acknowledged by 2 of 2 followers\n\
-             \nleader: waits for http://b:2\n\
-             if they will never come back: quorate recover --accept-loss 8-0000000000000001 --url http://l:1\n"
+             \nleader: waits: quorate recover --accept-loss 8-0000000000000001 --url http://l:1\n"
         );
     }
 
@@ -273,11 +271,10 @@ mod tests {
             "NODE  ROLE      STATE    VERSION  LAG  URL\n\
              n0    leader    healthy  7        -    http://a:1\n\
              n1    follower  up       6        3    http://b:2\n\
-             \na write is acknowledged by 1 of 1 followers\n\
              \nterm 3, leader n0; the log is committed up to index 12, applied up to 11\n"
         );
         let alone = Health { followers: Vec::new(), leader_id: None, ..health };
         let text = describe(&BaseUrl::parse("a:1").unwrap(), &alone, &[]);
-        assert!(!text.contains("acknowledged") && text.contains("term 3, leader -;"), "{text}");
+        assert!(text.contains("term 3, leader -;"), "{text}");
     }
 }

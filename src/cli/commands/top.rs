@@ -202,11 +202,10 @@ impl Screen {
         let (plain, bold) = (Style::new(), Style::new().bold());
         let mut texts = match (&self.problem, &self.status.writes) {
             (Some(problem), _) => vec![(problem, plain.red())],
-            (None, Some(Writes { state, headline, detail, advice })) => {
+            (None, Writes { state, headline, detail, advice }) => {
                 let verdict = [(headline, bold.fg(colour(state))), (detail, plain)];
                 verdict.into_iter().chain(advice.iter().map(|advice| (advice, bold))).collect()
             }
-            (None, None) => vec![(&self.status.verdict, bold)],
         };
         let mut line = format!("version {}", self.status.version);
         if let (Some(Rates { writes_per_s, reads_per_s, refused_per_s, unknown_per_s }), None) =
@@ -307,7 +306,7 @@ mod tests {
             let mut screen = Screen::default();
             let (state, headline) = ("stopped".into(), "Writes are rejected.".into());
             screen.status.writes =
-                Some(Writes { state, headline, detail: detail.clone(), advice: Some(advice.clone()) });
+                Writes { state, headline, detail: detail.clone(), advice: Some(advice.clone()) };
             screen.status.nodes.extend((0..nodes).map(|nth| Member {
                 node_id: Some(format!("follower{nth}")),
                 state: "catching_up".into(),
@@ -332,7 +331,7 @@ mod tests {
     #[test]
     fn events_are_shown_however_they_are_cut() {
         let events = concat!(
-            "retry: 1000\n\nid: 1\nevent: status\ndata: {\"verdict\":\"Healthy. All is well.\",\"version\":812,\"nodes\":[",
+            "retry: 1000\n\nid: 1\nevent: status\ndata: {\"writes\":{\"headline\":\"Healthy. All is well.\"},\"version\":812,\"nodes\":[",
             "{\"node_id\":\"leader\",\"role\":\"leader\",\"state\":\"up\",\"acked_version\":812,\"lag\":0},",
             "{\"node_id\":\"follower1\",\"role\":\"follower\",\"state\":\"down\",\"lag\":7}]}\n\n",
             "id: 2\nevent: rates\ndata: {\"writes_per_s\":150.5}\n\nid: 3\nevent: new\ndata: ?\n\n",

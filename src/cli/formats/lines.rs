@@ -42,7 +42,7 @@ const BASE64_ADVICE: &str =
 /// Different names of ignored fields that are reported: a file may have any number.
 const IGNORED_NAMES_MAX: usize = 16;
 
-/// What a header says about the keys that its export lacks. Older releases neither write nor read it.
+/// What a header says about the keys that its export lacks. An export from before 0.10.0 says nothing.
 #[derive(Debug, Default, Serialize)]
 pub(in crate::cli) struct Extent {
     /// The prefix that was asked for.

@@ -4,7 +4,6 @@
 //! those that were written since are asked about. The listing must come before they are read: one that had
 //! expired in between would pass for permanent.
 
-use std::cell::Cell;
 use std::collections::HashMap;
 
 use serde::Deserialize;
@@ -13,8 +12,7 @@ use super::spool::Spool;
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::formats::{has_session, is_held_lock};
-use crate::cli::output::remark;
-use crate::cli::remote::{Effect, NodeRequest, QueryParams, parse};
+use crate::cli::remote::{NodeRequest, QueryParams};
 use crate::store::Value;
 use crate::wire::DataPage;
 
@@ -71,8 +69,6 @@ impl Row {
 pub(super) struct Lifetimes {
     /// The keys of the spool, and others. It may lack the permanent ones.
     listed: Option<HashMap<String, Row>>,
-    is_unsupported: Cell<bool>,
-    has_warned: Cell<bool>,
 }
 
 impl Lifetimes {
@@ -80,34 +76,34 @@ impl Lifetimes {
     pub(super) async fn prepare(&mut self, session: &Session, spool: &Spool) -> Result<(), CliError> {
         let Some(prefix) = spool.prefix.as_ref().filter(|_| self.listed.is_none()) else { return Ok(()) };
         if spool.keys > FEW_KEYS_MAX {
-            return self.list(session, prefix, |_| ()).await.map(drop);
+            return self.list(session, prefix, |_| ()).await;
         }
 
-        let page = self.page(session, prefix, None, spool.keys * ROWS_PER_KEY, session.version).await?;
-        self.listed = page.filter(|page| page.next.is_none()).map(|page| page.data.into_iter().collect());
+        let page = read_page(session, prefix, None, spool.keys * ROWS_PER_KEY, session.version).await?;
+        self.listed = page.next.is_none().then(|| page.data.into_iter().collect());
         Ok(())
     }
 
-    /// Lists all keys below `prefix`, and shows each to `see`. Returns false if the node cannot.
+    /// Lists all keys below `prefix`, and shows each to `see`.
     pub(super) async fn list(
         &mut self,
         session: &Session,
         prefix: &str,
         mut see: impl FnMut(&String),
-    ) -> Result<bool, CliError> {
+    ) -> Result<(), CliError> {
         let mut rows = HashMap::new();
         let mut after = None;
-        while let Some(page) = self.page(session, prefix, after, PAGE_KEYS, session.version).await? {
+        loop {
+            let page = read_page(session, prefix, after, PAGE_KEYS, session.version).await?;
             page.data.keys().for_each(&mut see);
             rows.extend(page.data.into_iter().filter(|(_, row)| row.lifetime() != Lifetime::Permanent));
 
             after = page.next;
             if after.is_none() {
                 self.listed = Some(rows);
-                return Ok(true);
+                return Ok(());
             }
         }
-        Ok(false)
     }
 
     /// Of a key that was read at this version.
@@ -121,36 +117,23 @@ impl Lifetimes {
             return Ok(listed.get(key).map_or(Lifetime::Permanent, of_row));
         }
 
-        let page = self.page(session, key, None, 1, version).await?;
-        if page.is_none() && !self.has_warned.replace(true) {
-            remark("a node before 0.3.0 does not show which keys have a lease, so those are overwritten too");
-        }
-        Ok(page.and_then(|page| page.data.get(key).map(of_row)).unwrap_or(Lifetime::MayExpire))
-    }
-
-    async fn page(
-        &self,
-        session: &Session,
-        prefix: &str,
-        after: Option<String>,
-        limit: u64,
-        min_version: u64,
-    ) -> Result<Option<DataPage<Row>>, CliError> {
-        if self.is_unsupported.get() {
-            return Ok(None);
-        }
-
-        let query = listing(prefix, after, limit, min_version).with("keys_only", Some(true));
-        let response = session.send(&NodeRequest::Get { path: "/data", query }).await?;
-        if response.status != 400 {
-            return parse(&response, Effect::Read).map(Some);
-        }
-        self.is_unsupported.set(true);
-        Ok(None)
+        let page = read_page(session, key, None, 1, version).await?;
+        Ok(page.data.get(key).map_or(Lifetime::MayExpire, of_row))
     }
 }
 
-/// The query of `/data` for a page of [`Row`]s. A node that does not show leases rejects it.
+async fn read_page(
+    session: &Session,
+    prefix: &str,
+    after: Option<String>,
+    limit: u64,
+    min_version: u64,
+) -> Result<DataPage<Row>, CliError> {
+    let query = listing(prefix, after, limit, min_version).with("keys_only", Some(true));
+    session.call(&NodeRequest::Get { path: "/data", query }).await
+}
+
+/// The query of `/data` for a page of [`Row`]s.
 pub(in crate::cli) fn listing(
     prefix: &str,
     after: Option<String>,

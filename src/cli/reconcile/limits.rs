@@ -42,7 +42,7 @@ impl Limits {
         let Health { shared_settings, store, .. } = session.call(&NodeRequest::get("/health")).await?;
         let shared_settings = shared_settings.unwrap_or_default();
         let token = session.token().await?;
-        // An older release names only some of them.
+        // A raft member does not list MAX_TAIL.
         let limit = |name: &str| {
             let default = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| setting.default);
             let text = shared_settings.get(name).map(String::as_str).or(default).unwrap_or_default();

@@ -84,10 +84,7 @@ impl Destination {
     pub(super) async fn keys_below(&mut self, prefix: &str) -> Result<BTreeSet<String>, CliError> {
         let mut stored = BTreeSet::new();
         let see = |key: &String| stored.extend((!is_internal_name(key)).then(|| key.clone()));
-        if !self.lifetimes.list(&self.session, prefix, see).await? {
-            let problem = "a node before 0.3.0 does not show which keys have a lease; nothing was written";
-            return Err(CliError::Usage(problem.into()));
-        }
+        self.lifetimes.list(&self.session, prefix, see).await?;
         Ok(stored)
     }
 

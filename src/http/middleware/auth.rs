@@ -294,11 +294,6 @@ fn check_cluster_token(api: &Api, shown: Option<&[u8]>) -> Result<(), ApiError> 
         _ if !api.security.has_cluster_token() => Ok(()),
         None => Err(ApiError::new(Code::Unauthorized, format!("the token is missing: {advice}"))),
         Some(shown) if api.security.cluster_grant(shown).is_some() => Ok(()),
-        // Not compared with this node's comments, which may be former secrets.
-        Some([b'#', ..]) if api.security.has_token_comments() => Err(ApiError::invalid_token(
-            "the token begins with #, which makes a comment in CLUSTER_TOKEN_FILE. Releases up to 0.4.0 send the \
-             first line in any case: move the comments to the end of the sender's file",
-        )),
         Some(_) => Err(ApiError::invalid_token(format!("the token is not this cluster's: {advice}"))),
     }
 }

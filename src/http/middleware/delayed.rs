@@ -21,7 +21,7 @@ use crate::http::server::departure::Departure;
 use crate::input::QuorumSize;
 use crate::replication::reason::Reason;
 
-/// Asks the leader to hand a write back if it has waited. Followers before 0.7.0 would not send it again.
+/// Asks the leader to hand a write back if it has waited. A client would not send it again.
 pub(crate) const HAND_BACK: HeaderName = HeaderName::from_static("quorate-hand-back");
 /// The status of a write that is handed back. No handler has seen it.
 pub(crate) const HANDED_BACK: StatusCode = StatusCode::TEMPORARY_REDIRECT;

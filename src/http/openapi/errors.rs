@@ -58,16 +58,12 @@ groups! {
     /// Of a request that may add data.
     GrowthErrors { 507 => "`store_full`: it would grow the store beyond MAX_STORE_BYTES; nothing was stored" }
     /// Of a request that names a lease.
-    LeaseErrors {
-        404 => "`lease_not_found`: it has ended; nothing was stored",
-        501 => "`not_supported`: only from a quorum-mode node of a release before 0.3.0; nothing was stored",
-    }
+    LeaseErrors { 404 => "`lease_not_found`: it has ended; nothing was stored" }
     /// Of a delete of one key.
     DeleteErrors: CommitErrors {
         404 => "`key_not_found`: nothing was stored",
         412 => "`version_mismatch`, with `version`: nothing was stored",
         421 => "`not_leader`, with `leader`: nothing was stored",
-        501 => "`not_supported`: only from a quorum-mode node of a release before 0.3.0; nothing was stored",
     }
     /// Of a write of one key.
     WriteErrors: DeleteErrors {

@@ -50,6 +50,6 @@ parameters! {
     Base64(Query, "base64", bool);
     /// 410 unless the node has this history: `history_id` of the response that this request continues
     HistoryId(Query, "history_id", String);
-    /// The parameter `history_id` as a header; releases before 0.4.0 ignore it
+    /// The parameter `history_id` as a header
     HistoryIdHeader(Header, "quorate-history-id", String);
 }

@@ -36,7 +36,7 @@ pub(crate) struct ListedNode {
 #[derive(Deserialize)]
 struct StatusFields {
     role: String,
-    writes: Option<Writes>,
+    writes: Writes,
     nodes: Vec<ListedNode>,
 }
 
@@ -108,7 +108,7 @@ async fn update(view: Arc<watch::Sender<Fetched>>, relay: Relay, leader: String)
         (fetched.is_in_flight, fetched.from) = (false, Some((leader, Instant::now())));
         fetched.report = LeaderReport::Missing;
         if let Some(StatusFields { writes, nodes, .. }) = status {
-            fetched.report = writes.map_or(LeaderReport::TooOld, LeaderReport::Verdict);
+            fetched.report = LeaderReport::Verdict(writes);
             fetched.nodes = nodes;
         }
     });

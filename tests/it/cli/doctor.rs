@@ -304,7 +304,7 @@ fn edit_json(body: &str, edit: impl Fn(&mut Value)) -> String {
 }
 
 #[test]
-fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
+fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
     let directory = directory_in_memory();
     let mut cluster =
         Cluster::members(3, directory.path(), &[PATIENT, SMALL_LOG, ("ELECTION_TIMEOUT_MAX", "5s")]);
@@ -361,19 +361,26 @@ fn a_full_disk_an_open_node_an_older_release_and_a_lost_replica_are_found() {
         }),
         &[("access", "warn", "n0: anybody who reaches its port")],
     );
+    // A node of 0.10.0 lists obstacles for the releases before it.
     with(
         ("/health", |body| {
             edit_json(body, |health| {
-                let added = ["build", "store", "state_hash", "access", "timing", "shared_settings"];
-                health.as_object_mut().unwrap().retain(|name, _| !added.contains(&name.as_str()));
+                health["build"]["version"] = json!("0.10.0");
+                health["rollback_obstacles"] = json!([{"needs": "0.5.0", "reason": "", "advice": ""}]);
             })
         }),
-        &[
-            ("config", "warn", "0.1.0 on n0"),
-            ("store", "warn", "older release"),
-            ("sync", "warn", "older release"),
-        ],
+        &[("config", "warn", "0.10.0 on n0"), ("rollback", "ok", "safe to 0.10.0")],
     );
+    doctor.with(&["--rollback-to", "0.10.0"]).finds(&[("rollback", "ok", "safe to 0.10.0")]);
+    with(
+        ("/health", |body| {
+            edit_json(body, |health| {
+                health["rollback_obstacles"] = json!([{"needs": "1.0.0", "reason": "why", "advice": "how"}]);
+            })
+        }),
+        &[("rollback", "ok", "safe to 1.0.0, but to no older release (n0: why)")],
+    );
+    doctor.with(&["--rollback-to", "0.10.0"]).finds(&[("rollback", "bad", "n0: not safe to 0.10.0: why")]);
     with(
         ("/api/status", |body| {
             edit_json(body, |status| {

@@ -1,6 +1,6 @@
 //! The readers' types tolerate missing fields, so a misspelled one would go unnoticed without real responses.
 
-use quorate_client::api::{Health, Member, Status};
+use quorate_client::api::{Details, Health, Member, Status};
 
 use crate::support::durable::Durable;
 use crate::support::members::Members;
@@ -17,16 +17,21 @@ fn check_leader(leader: &Process, mode: &str) -> (Health, Status) {
         if is_whole { Ok((health, status)) } else { Err(format!("{health:?}")) }
     });
     assert_eq!((&*health.mode, health.is_leader(), health.write_quorum), (mode, true, Some(1)));
-    assert_eq!((health.release(), health.counted_followers().count()), (env!("CARGO_PKG_VERSION"), 2));
+    assert_eq!(health.build.as_ref().unwrap().version, env!("CARGO_PKG_VERSION"));
+    assert_eq!(health.counted_followers().count(), 2);
     assert!(!health.node_id.is_empty() && health.version >= Some(version), "{health:?}");
     assert!(health.followers.iter().all(|node| node.client_url.as_ref() == Some(&node.url)), "{health:?}");
     assert!(health.store.is_some() && health.state_hash.is_some() && health.shared_settings.is_some());
-    assert_eq!(health.access.as_ref().unwrap().listens_on.port(), leader.addr().port());
-    assert!(health.timing.as_ref().unwrap().round_trip_max_ms.is_some(), "{health:?}");
-    for writes in [&health.writes, &status.writes].map(|writes| writes.as_ref().unwrap()) {
+    let details: Details = serde_json::from_value(leader.health()).unwrap();
+    assert_eq!(details.access.listens_on.port(), leader.addr().port());
+    assert!(
+        details.timing.round_trip_max_ms.is_some() && details.rollback_obstacles.is_empty(),
+        "{details:?}"
+    );
+    for writes in [health.writes.as_ref().unwrap(), &status.writes] {
         assert!([&writes.state, &writes.headline, &writes.detail].iter().all(|text| !text.is_empty()));
     }
-    assert!(status.is_leaders() && status.version >= version && !status.verdict.is_empty(), "{status:?}");
+    assert!(status.is_leaders() && status.version >= version, "{status:?}");
     assert_eq!((status.write_quorum, status.nodes.len()), (Some(1), 3));
     assert!(status.nodes.iter().all(|node| !node.role.is_empty() && node.restart.is_some()), "{status:?}");
     (health, status)
@@ -46,7 +51,7 @@ fn responses_of_quorum_mode_fill_the_types() {
     assert!(follower.has_disk() && follower.last_contact_ms.is_some(), "{follower:?}");
     assert!(follower.leader.is_some() && follower.leader_client_url.is_some(), "{follower:?}");
     let settings = follower.leader_settings.unwrap();
-    assert_eq!((settings.epoch, settings.followers.len()), (leader.epoch, 2));
+    assert_eq!((Some(settings.epoch), settings.followers.len()), (leader.epoch, 2));
 }
 
 #[test]

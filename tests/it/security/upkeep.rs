@@ -186,14 +186,9 @@ fn comments_in_the_cluster_token_file_are_no_tokens() {
     let leader = secured.node(0);
     let backup = |token| Caller::default().with_token(token).ask(leader, "GET /backup", "").0;
     assert_eq!([None, Some("#production"), Some(TOKEN)].map(backup), [401, 401, 200]);
-    let (_, rejection) =
-        Caller::default().with_token(Some("#production")).ask(leader, "POST /replicate", "{}");
-    assert!(rejection.to_string().contains("move the comments to the end"), "{rejection}");
     let (code, _, said) =
         run(&["backup", &secured.path("saved"), "--url", &leader.url(), "--token-file", &file], &[]);
     assert_eq!(code, 0, "{said}");
-    let (code, report, _) = run(&["doctor", "--url", &leader.url(), "--rollback-to", "0.4.0"], &[]);
-    assert!(code == 1 && report.contains("not safe to 0.4.0: CLUSTER_TOKEN_FILE has comments"), "{report}");
 
     let wait_for_problem = |text: &str| {
         until("/health shows it", || {

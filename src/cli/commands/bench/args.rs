@@ -105,9 +105,8 @@ pub(crate) struct BenchArgs {
     /// Write a report to this directory: report.html, its charts as SVG, and results.json
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
-    /// For scripts/quorum_latency.sh, which copies the report out of a container. It sets the variable, because
-    /// the image of an older release would reject the flag.
-    #[arg(long, env = "QUORATE_OMIT_REPORT_PATH", hide = true)]
+    /// For scripts/quorum_latency.sh, which copies the report out of a container.
+    #[arg(long, hide = true)]
     pub omit_report_path: bool,
     /// Secure its own cluster: TLS for clients and between nodes, and a token
     #[arg(long, conflicts_with = "leader")]

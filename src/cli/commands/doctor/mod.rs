@@ -27,8 +27,8 @@ pub(crate) struct DoctorArgs {
     /// Exit with 1 for a warning too
     #[arg(long)]
     strict: bool,
-    /// Exit with 1 unless a rollback to this release is safe
-    #[arg(long, value_name = "RELEASE", value_parser = checks::RELEASES)]
+    /// Exit with 1 unless a rollback to this release, such as 0.10.0, is safe
+    #[arg(long, value_name = "RELEASE", value_parser = checks::parse_target)]
     rollback_to: Option<String>,
     #[command(flatten)]
     target: Target,

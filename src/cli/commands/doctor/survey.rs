@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use quorate_client::api::{Health, Member, Status};
+use quorate_client::api::{Details, Health, Member, Status};
 
 use crate::cli::CliError;
 use crate::cli::commands::status::{first_health, reach};
@@ -33,6 +33,7 @@ pub(super) struct Node {
 #[derive(Clone)]
 pub(super) struct Responses {
     pub health: Health,
+    pub details: Details,
     pub status: Option<Status>,
     pub metrics: Option<Metrics>,
 }
@@ -56,14 +57,23 @@ impl Node {
 }
 
 impl Responses {
-    async fn complete(client: &HttpClient, url: &BaseUrl, health: Health) -> Responses {
+    /// `response` is the one that `health` was read from.
+    async fn complete(
+        client: &HttpClient,
+        url: &BaseUrl,
+        response: &HttpResponse,
+        health: Health,
+    ) -> Result<Responses, CliError> {
+        let details = parse(response, Effect::Read)?;
+
         let (status, metrics) = (format!("{url}/api/status"), format!("{url}/metrics"));
         let (status, metrics) = futures::join!(get(client, &status), get(client, &metrics));
-        Responses {
+        Ok(Responses {
             health,
+            details,
             status: status.and_then(|status| parse(&status, Effect::Read).ok()),
             metrics: metrics.map(|metrics| Metrics(String::from_utf8_lossy(&metrics.body).into_owned())),
-        }
+        })
     }
 
     /// The node as it lists itself.
@@ -77,7 +87,7 @@ impl Survey {
     /// Fails only if none of the given URLs leads to a node that tells its status.
     pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
         let client = target.client()?;
-        let (url, _, health) = first_health(target).await?;
+        let (url, response, health) = first_health(target).await?;
         let own: Status =
             parse(&remote::ask(&client, &url, &NodeRequest::get("/api/status")).await?, Effect::Read)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
@@ -93,8 +103,9 @@ impl Survey {
         // The URLs before the one that responded have failed already.
         let later = target.urls.iter().skip_while(|given| **given != url).skip(1);
         let later = later.map(|url| ask(&client, None, url.as_str(), None));
-        let (first, later) = futures::join!(Responses::complete(&client, &url, health), join_all(later));
-        let given: Vec<Responses> = std::iter::once(first).chain(later.into_iter().flatten()).collect();
+        let (first, later) =
+            futures::join!(Responses::complete(&client, &url, &response, health), join_all(later));
+        let given: Vec<Responses> = std::iter::once(first?).chain(later.into_iter().flatten()).collect();
 
         let survey = Survey::of(&client, status, &given).await;
         // The first node may be cut off from a leader that can be reached from here.
@@ -181,11 +192,13 @@ async fn ask(
     name: Option<&str>,
 ) -> Result<Responses, String> {
     let is_it = |health: &Health| name.is_none_or(|name| name == health.node_id);
-    match reach(client, client_url, url, is_it).await {
-        Ok((url, _, health)) if health.node_id.is_empty() => Err(format!("{url} reports no details")),
-        Ok((url, _, health)) if is_it(&health) => Ok(Responses::complete(client, &url, health).await),
-        Ok((url, _, health)) => Err(format!("{} responds at {url}", health.node_id)),
-        Err(error) => Err(error.message().lines().next().unwrap_or_default().to_owned()),
+    let first_line = |error: CliError| error.message().lines().next().unwrap_or_default().to_owned();
+    match reach(client, client_url, url, is_it).await.map_err(first_line)? {
+        (url, _, health) if health.node_id.is_empty() => Err(format!("{url} reports no details")),
+        (url, response, health) if is_it(&health) => {
+            Responses::complete(client, &url, &response, health).await.map_err(first_line)
+        }
+        (url, _, health) => Err(format!("{} responds at {url}", health.node_id)),
     }
 }
 

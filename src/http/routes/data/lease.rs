@@ -81,7 +81,6 @@ impl LeaseResponse<'_> {
     responses(
         (status = 200, description = "The lease was created", body = LeaseResponse),
         CommitErrors, LeaderErrors, GrowthErrors,
-        (status = 501, description = "`not_supported`: only from a quorum-mode node of a release before 0.3.0; nothing was stored"),
         (status = 504, description = "`quorum_timeout`: it may have begun, and then ends by itself"),
     ))]
 pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Result<Response, ApiError> {

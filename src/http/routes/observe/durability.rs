@@ -49,17 +49,14 @@ impl From<&LeaderDurability> for DurabilityResponse {
 pub(super) struct LeaderSettingsResponse {
     followers: Vec<String>,
     /// The followers' URLs for clients, in the same order, as far as this node knows them.
-    #[schema(required = false)]
     client_urls: Vec<String>,
     write_quorum: usize,
     max_tail: u64,
     /// `memory` or `disk`
     durability: &'static str,
     /// That leader's epoch.
-    #[schema(required = false)]
     epoch: String,
     /// The number of changes to the settings within the epoch.
-    #[schema(required = false)]
     revision: u64,
     /// The cluster's id, unless its leader ran 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -12,7 +12,6 @@ use utoipa::ToSchema;
 
 use super::build::BuildResponse;
 use super::durability::{DurabilityResponse, LeaderSettingsResponse};
-use super::rollback::{RollbackObstacle, rollback_obstacles};
 use super::security::SecurityResponse;
 use super::setup::{AccessResponse, SharedSettings, TimingResponse, shared_settings};
 use super::state_hash::StateHashResponse;
@@ -88,7 +87,8 @@ pub(crate) struct HealthResponse {
     /// The backups in a follower's `DATA_DIR` of data that the cluster has gone on without.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     given_up_files: Vec<String>,
-    /// What keeps this node's cluster from going back to an older release, down to 0.2.0.
+    /// What keeps this node's cluster from going back to 0.10.0. It is empty, because that release has
+    /// every format and feature of this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollback_obstacles: Option<Vec<RollbackObstacle>>,
     #[serde(flatten)]
@@ -96,6 +96,16 @@ pub(crate) struct HealthResponse {
     /// The version of this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     build: Option<BuildResponse>,
+}
+
+/// Something in use that older releases lack.
+#[derive(Serialize, ToSchema)]
+struct RollbackObstacle {
+    /// The oldest release that works with it.
+    needs: &'static str,
+    reason: String,
+    /// How to remove the obstacle.
+    advice: &'static str,
 }
 
 /// The parts of the answer that only one role has.
@@ -506,7 +516,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
     answer.ignored_settings.clone_from(&api.ignored_settings);
     answer.given_up_files = api.replication.given_up_files();
-    answer.rollback_obstacles = Some(rollback_obstacles(&api));
+    answer.rollback_obstacles = Some(Vec::new());
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

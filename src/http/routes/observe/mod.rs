@@ -8,7 +8,6 @@ pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod predict;
 pub(crate) mod probe;
-mod rollback;
 pub(crate) mod security;
 mod setup;
 pub(crate) mod state_hash;

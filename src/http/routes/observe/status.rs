@@ -76,13 +76,11 @@ pub(crate) struct StatusResponse<'a> {
     message: Option<String>,
     /// `writes` as one text.
     verdict: String,
-    /// Whether writes work. Absent only in a status that is relayed from version 0.1.0.
-    #[schema(required = false)]
+    /// Whether writes work.
     writes: WritesResponse,
     /// Every node that this one knows of, itself included: a leader and a raft member know all.
     nodes: Vec<NodeResponse>,
-    /// The version of this node. Absent only in a status that is relayed from version 0.1.0.
-    #[schema(required = false)]
+    /// The version of this node.
     build: BuildResponse,
 }
 
@@ -125,8 +123,7 @@ struct NodeResponse {
     node_id: Option<String>,
     /// The node's URL among the nodes.
     url: String,
-    /// The node's URL for clients and links. Absent only in a status that is relayed from version 0.1.0.
-    #[schema(required = false)]
+    /// The node's URL for clients and links.
     client_url: String,
     role: &'static str,
     /// `true` for a read replica: a learner that never votes. Absent otherwise.

@@ -2,7 +2,7 @@
 
 use quorate_client::api::{Health, Member, Writes};
 
-use super::{no_leader, too_old};
+use super::no_leader;
 use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
 use crate::cli::output::without;
@@ -71,7 +71,7 @@ fn unhealthy(survey: &Survey, health: &Health) -> Finding {
             detail.unwrap_or_else(|| format!("it has contact with another cluster, {other}; {message}"));
         return Finding::new(Level::Bad, detail, MERGE_CLUSTERS);
     }
-    let stopped = survey.status.writes.iter().filter(|writes| writes.state == "stopped");
+    let stopped = std::iter::once(&survey.status.writes).filter(|writes| writes.state == "stopped");
     match without(message, stopped.flat_map(|writes| writes.advice.iter().chain([&writes.detail]))) {
         Some(detail) => Finding::new(Level::Warn, detail, "See the log of a node that is not healthy."),
         None => Finding::new(Level::Warn, &health.status, SEE_WRITES),
@@ -81,9 +81,7 @@ fn unhealthy(survey: &Survey, health: &Health) -> Finding {
 /// The leader's own verdict, and its advice on restarts: a voter that may not be restarted may not fail either.
 pub(super) fn writes(survey: &Survey) -> Check {
     let status = &survey.status;
-    let Some(Writes { state, headline, detail, advice }) = &status.writes else {
-        return Check::new("writes", None, vec![too_old()]);
-    };
+    let Writes { state, headline, detail, advice } = &status.writes;
     // While writes work, the advice may be only the leader's message, which the check `nodes` shows.
     let shown =
         survey.leader().and_then(|leader| leader.health.message.as_ref()).filter(|_| state != "stopped");
@@ -108,7 +106,6 @@ pub(super) fn writes(survey: &Survey) -> Check {
             let is_whole = status.nodes.iter().filter(counts).all(|member| member.state == "up");
             Finding::new(Level::Bad, detail, if is_whole { grow.to_owned() } else { advice_or(SEE_NODES) })
         }
-        "working" if status.nodes.iter().any(|member| member.restart.is_none()) => too_old(),
         "working" => Finding::new(Level::Ok, "", ""),
         _ => Finding::new(Level::Warn, verdict, advice_or(SEE_NODES)),
     };

@@ -1,6 +1,6 @@
 //! How full the disks and the stores are.
 
-use super::{gather, no_response_to, size, too_old};
+use super::{gather, no_response_to, size};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::{Node, Survey};
 
@@ -40,16 +40,14 @@ pub(super) fn disk(survey: &Survey) -> Check {
             return Ok(None);
         }
         let metrics = own.metrics.as_ref().ok_or_else(|| no_response_to("/metrics"))?;
-        let space =
-            metrics.gauge("quorate_disk_size_bytes").zip(metrics.gauge("quorate_disk_available_bytes"));
-        let (total, free) = space.ok_or_else(|| {
-            Finding::unchecked(
-                "its metrics have no disk space",
-                "Check whether that disk hangs, or upgrade the node.",
-            )
-        })?;
-        // Older releases do not tell.
-        let needed = metrics.gauge("quorate_disk_needed_bytes").unwrap_or_default();
+        let gauge = |name| {
+            let missing =
+                || Finding::unchecked("its metrics have no disk space", "Check whether that disk hangs.");
+            metrics.gauge(name).ok_or_else(missing)
+        };
+        let total = gauge("quorate_disk_size_bytes")?;
+        let free = gauge("quorate_disk_available_bytes")?;
+        let needed = gauge("quorate_disk_needed_bytes")?;
         Ok(Some(Usage { used: total - free, needed, total }))
     });
     if usages.is_empty() && findings.is_empty() {
@@ -60,7 +58,7 @@ pub(super) fn disk(survey: &Survey) -> Check {
 
 pub(super) fn store(survey: &Survey) -> Check {
     let (usages, findings) = gather(survey, |own| {
-        let store = own.health.store.as_ref().ok_or_else(too_old)?;
+        let store = own.details.store;
         Ok(Some(Usage { used: store.bytes as f64, needed: 0.0, total: store.max_bytes as f64 }))
     });
     judge("store", &usages, findings, "Delete keys, or raise MAX_STORE_BYTES on all nodes.")

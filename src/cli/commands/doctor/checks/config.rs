@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{gather, size, too_old};
+use super::{gather, size};
 use crate::cli::commands::doctor::report::{Check, Finding, Level, grouped};
 use crate::cli::commands::doctor::survey::Survey;
 
@@ -13,10 +13,9 @@ const MUST_BE_EQUAL: [&str; 4] =
 const STORE_LIMIT_RATIO_MAX: f64 = 1.1;
 
 pub(super) fn config(survey: &Survey) -> Check {
-    let (settings, mut findings) =
-        gather(survey, |own| own.health.shared_settings.as_ref().map(Some).ok_or_else(too_old));
+    let (settings, mut findings) = gather(survey, |own| Ok(Some(&own.details.shared_settings)));
 
-    let versions = survey.responses().map(|(node, own)| (own.health.release(), node.name()));
+    let versions = survey.responses().map(|(node, own)| (own.details.build.version.as_str(), node.name()));
     let versions: Vec<(&str, &str)> = versions.collect();
     findings.extend(
         difference("the version", versions.iter().copied())
@@ -48,9 +47,7 @@ pub(super) fn config(survey: &Survey) -> Check {
         );
     }
 
-    let limits = survey
-        .responses()
-        .filter_map(|(node, own)| Some((own.health.store.as_ref()?.max_bytes as f64, node.name())));
+    let limits = survey.responses().map(|(node, own)| (own.details.store.max_bytes as f64, node.name()));
     let limits: Vec<(f64, &str)> = limits.collect();
     if limits.iter().any(|(one, _)| limits.iter().any(|(other, _)| *one > other * STORE_LIMIT_RATIO_MAX)) {
         let sizes: Vec<(String, &str)> = limits.iter().map(|(limit, node)| (size(*limit), *node)).collect();
@@ -59,8 +56,7 @@ pub(super) fn config(survey: &Survey) -> Check {
         findings.extend(detail.map(|detail| Finding::new(Level::Warn, detail, advice)));
     }
 
-    let summary = versions.first().filter(|_| !settings.is_empty());
-    let summary = summary.map(|(version, _)| {
+    let summary = versions.first().map(|(version, _)| {
         format!("all run {version}, with the same limits, and the voters with the same timeouts")
     });
     Check::new("config", summary, findings)

@@ -1,6 +1,6 @@
 //! Whether the replicas hold the same data, whether it is backed up, and how far it can be undone.
 
-use super::{duration, no_leader, no_response_to, size, too_old};
+use super::{duration, no_leader, no_response_to, size};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::{Metrics, Survey};
 
@@ -11,7 +11,7 @@ const BACKUP_INTERVALS_MAX: f64 = 2.0;
 
 pub(super) fn hashes(survey: &Survey) -> Check {
     // Of all nodes: a new leader knows of no mismatch yet.
-    let known = survey.responses().filter_map(|(_, own)| own.health.state_hash.as_ref());
+    let known = survey.responses().map(|(_, own)| &own.details.state_hash);
     let mut findings = Vec::new();
     for mismatch in known.flat_map(|hash| &hash.mismatches) {
         let (detail, advice) = match (mismatch.outvoted, survey.is_raft()) {
@@ -34,7 +34,7 @@ pub(super) fn hashes(survey: &Survey) -> Check {
 
 /// Describes the leader's last comparison, and adds a finding for each node that it left out.
 fn agreement(survey: &Survey, findings: &mut Vec<Finding>) -> Result<String, Finding> {
-    let hash = survey.leader().ok_or_else(no_leader)?.health.state_hash.as_ref().ok_or_else(too_old)?;
+    let hash = &survey.leader().ok_or_else(no_leader)?.details.state_hash;
     if survey.nodes.len() == 1 {
         return Ok("a single node has nothing to compare with".into());
     }

@@ -11,7 +11,7 @@ mod timing;
 
 use super::report::{Check, Finding};
 use super::survey::{Node, Responses, Survey};
-pub(super) use rollback::RELEASES;
+pub(super) use rollback::parse_target;
 
 pub(super) fn all(survey: &Survey, rollback_to: Option<&str>) -> Vec<Check> {
     vec![
@@ -29,10 +29,6 @@ pub(super) fn all(survey: &Survey, rollback_to: Option<&str>) -> Vec<Check> {
         rollback::rollback(survey, rollback_to),
         data::history(survey),
     ]
-}
-
-fn too_old() -> Finding {
-    Finding::unchecked("an older release does not report it", "Upgrade that node: docs/upgrading.md.")
 }
 
 fn no_leader() -> Finding {

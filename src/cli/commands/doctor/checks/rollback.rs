@@ -3,13 +3,23 @@
 use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
 
-/// Oldest first.
-pub(in super::super) const RELEASES: [&str; 10] =
-    ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
+/// The oldest release whose nodes work with those of this one.
+const OLDEST: &str = "0.10.0";
+const NEWEST: &str = env!("CARGO_PKG_VERSION");
 
-/// Orders releases. One that this program does not know is newer than all that it does.
-fn rank(release: &str) -> usize {
-    RELEASES.iter().position(|known| *known == release).unwrap_or(RELEASES.len())
+/// Orders releases by their numbers. A name without three numbers is newer than all.
+fn rank(release: &str) -> [u64; 3] {
+    let numbers: Option<Vec<u64>> = release.split('.').map(|number| number.parse().ok()).collect();
+    numbers.and_then(|numbers| numbers.try_into().ok()).unwrap_or([u64::MAX; 3])
+}
+
+/// Checks the value of `--rollback-to`. Nothing stands in the way of a release from the future, so a typo
+/// would pass for safe.
+pub(in super::super) fn parse_target(text: &str) -> Result<String, String> {
+    if rank(text) > rank(NEWEST) {
+        return Err(format!("give a release up to {NEWEST}, such as {OLDEST}"));
+    }
+    Ok(text.to_owned())
 }
 
 /// Something that the releases before `needs` cannot work with.
@@ -22,39 +32,22 @@ struct Obstacle<'a> {
 
 /// What is not known counts as an obstacle, so that a script does not take it for safe.
 fn obstacles(survey: &Survey) -> Vec<Obstacle<'_>> {
-    let newest = env!("CARGO_PKG_VERSION");
-    let mut all = vec![Obstacle {
-        needs: "0.2.0",
-        node: None,
-        reason: "0.1.0 cannot open newer data directories, and does not check which features are in use",
-        advice: "Follow docs/upgrading.md#rollback.",
-    }];
+    let mut all = Vec::new();
     for node in &survey.nodes {
         let mut add =
             |needs, reason, advice| all.push(Obstacle { needs, node: Some(node.name()), reason, advice });
-        let Ok(health) = node.own.as_ref().map(|own| &own.health) else {
-            add(newest, "it does not respond, so what it uses is not known", SEE_NODES);
-            continue;
-        };
-        match &health.rollback_obstacles {
-            Some(reported) => reported.iter().for_each(|one| add(&one.needs, &one.reason, &one.advice)),
-            None => add(
-                health.release(),
-                "its release does not report what it uses",
-                "Check that yourself: docs/upgrading.md#rollback.",
-            ),
-        }
-        if !survey.is_raft() && health.has_disk() && rank(health.release()) >= rank("0.3.0") {
-            add(
-                "0.3.0",
-                "its DATA_DIR has format 2",
-                "Start each follower of 0.2.0 with an empty directory.",
-            );
+        match &node.own {
+            Ok(own) => own
+                .details
+                .rollback_obstacles
+                .iter()
+                .for_each(|one| add(&one.needs, &one.reason, &one.advice)),
+            Err(_) => add(NEWEST, "it does not respond, so what it uses is not known", SEE_NODES),
         }
     }
     if survey.leader().is_none_or(|leader| leader.health.status == "recovering") {
         let reason = "no leader serves, so what the data needs is not known";
-        all.push(Obstacle { needs: newest, node: None, reason, advice: SEE_NODES });
+        all.push(Obstacle { needs: NEWEST, node: None, reason, advice: SEE_NODES });
     }
     all
 }
@@ -63,24 +56,28 @@ fn obstacles(survey: &Survey) -> Vec<Obstacle<'_>> {
 pub(super) fn rollback(survey: &Survey, target: Option<&str>) -> Check {
     let obstacles = obstacles(survey);
     let Some(target) = target else {
-        let summary = obstacles.iter().max_by_key(|obstacle| rank(obstacle.needs)).map(|worst| {
-            let node = worst.node.map(|node| format!("{node}: ")).unwrap_or_default();
-            format!("safe to {}, but to no older release ({node}{})", worst.needs, worst.reason)
-        });
-        return Check::new("rollback", summary, Vec::new());
+        let worst = obstacles.iter().max_by_key(|obstacle| rank(obstacle.needs));
+        let summary = match worst.filter(|worst| rank(worst.needs) > rank(OLDEST)) {
+            Some(Obstacle { needs, node, reason, .. }) => {
+                let node = node.map(|node| format!("{node}: ")).unwrap_or_default();
+                format!("safe to {needs}, but to no older release ({node}{reason})")
+            }
+            None => format!("safe to {OLDEST}, but to no older release"),
+        };
+        return Check::new("rollback", Some(summary), Vec::new());
     };
+
+    if rank(target) < rank(OLDEST) {
+        let detail = format!("{NEWEST} cannot roll back to {target}: it works only with {OLDEST} or later");
+        let advice = format!(
+            "Roll back to {OLDEST} first, then run that release's quorate doctor --rollback-to {target}."
+        );
+        return Check::new("rollback", None, vec![Finding::new(Level::Bad, detail, advice)]);
+    }
+
     let findings = obstacles.iter().filter(|obstacle| rank(obstacle.needs) > rank(target)).map(|obstacle| {
         let detail = format!("not safe to {target}: {}", obstacle.reason);
         obstacle.node.into_iter().fold(Finding::new(Level::Bad, detail, obstacle.advice), Finding::at)
     });
     Check::new("rollback", Some(format!("safe to {target}")), findings.collect())
-}
-
-#[cfg(test)]
-mod tests {
-    /// Keeps out a release that nobody can name in `--rollback-to`.
-    #[test]
-    fn this_release_is_listed() {
-        assert!(super::RELEASES.contains(&env!("CARGO_PKG_VERSION")));
-    }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::config::difference;
-use super::{gather, too_old};
+use super::gather;
 use crate::address::ClientUrl;
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::{Node, Survey};
@@ -88,8 +88,7 @@ fn is_published_locally(node: &Node) -> bool {
 }
 
 pub(super) fn access(survey: &Survey) -> Check {
-    let (nodes, mut findings) =
-        gather(survey, |own| own.health.access.as_ref().map(Some).ok_or_else(too_old));
+    let (nodes, mut findings) = gather(survey, |own| Ok(Some(&own.details.access)));
     for (node, access) in &nodes {
         let is_local = access.listens_on.ip().to_canonical().is_loopback();
         let open = match () {

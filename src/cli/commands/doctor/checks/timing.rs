@@ -1,6 +1,6 @@
 //! The round trips against the timeouts, and the time of a sync.
 
-use super::{duration, gather, no_leader, no_response_to, too_old};
+use super::{duration, gather, no_leader, no_response_to};
 use crate::cli::commands::doctor::report::{Check, Finding, Level};
 use crate::cli::commands::doctor::survey::Survey;
 
@@ -10,7 +10,7 @@ const SYNC_MS: (f64, f64) = (50.0, 250.0);
 pub(super) fn network(survey: &Survey) -> Check {
     let unchecked = |finding| Check::new("network", None, vec![finding]);
     let Some(leader) = survey.leader() else { return unchecked(no_leader()) };
-    let Some(timing) = &leader.health.timing else { return unchecked(too_old()) };
+    let timing = &leader.details.timing;
     let Some(max_ms) = timing.round_trip_max_ms else { return unchecked(no_leader()) };
     let followers = || survey.nodes.iter().filter(|node| node.member.role != "leader");
     let (mut measured, mut findings) = (Vec::new(), Vec::new());
@@ -55,7 +55,7 @@ pub(super) fn sync(survey: &Survey) -> Check {
             let finding = Finding::new(Level::Warn, "in memory only", advice);
             return if own.health.role == "leader" { Ok(None) } else { Err(finding) };
         }
-        let timing = own.health.timing.as_ref().ok_or_else(too_old)?;
+        let timing = &own.details.timing;
         if let Some(problem) = &timing.disk_problem {
             return Err(Finding::new(Level::Bad, problem, "Repair that disk, or move the node."));
         }
