@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::address::{ClientUrl, PeerUrl};
-use crate::config::{BackupConfig, Config, Limits, MemberConfig, NodeConfig, RoleConfig};
+use crate::config::{BackupConfig, Config, Limits, MemberConfig, RoleConfig};
 use crate::http::{self, ApiSetup};
 use crate::mode::Mode;
 use crate::net::{Listener, Resolver};
@@ -29,8 +29,7 @@ use crate::wire::{
     ClientUrls, Faults, FaultyTransport, HttpTransport, Relay, Transport, TransportSettings, Versions,
 };
 use backups::Room;
-pub use error::StartError;
-pub(crate) use error::StartFailure;
+pub use error::StartFailure;
 
 /// A response of a peer may always be this large: the outcome of a forwarded transaction has up to 1 MiB of values, however small its request.
 const PEER_RESPONSE_BYTES_MIN: usize = 2 << 20;
@@ -48,27 +47,19 @@ pub struct Node {
 }
 
 impl Node {
-    /// Binds, builds, starts to serve. `MAX_MEMORY_BYTES`, `MAX_STORE_BYTES`, `IDEMPOTENCY_MAX_BYTES`, `PEER_STREAM`, `CONSUL_API`,
-    /// `ADVERTISE_CLIENT`, `CLUSTER_NAME`, `VOTER`, `DURABILITY` and, with `ROLE=follower`, `DATA_DIR` come from the environment, as do the settings of TLS,
-    /// `AUTH_FILE` and `CLUSTER_TOKEN_FILE`. If those or their files are wrong, the error is [`StartError::Client`].
-    pub async fn start(config: Config) -> Result<Node, StartError> {
-        let config = config.completed().map_err(|errors| StartFailure::Security(errors.to_string()));
-        async { Node::run(config?).await }.await.map_err(StartFailure::released)
-    }
-
-    pub(crate) async fn run(settings: NodeConfig) -> Result<Node, StartFailure> {
-        let (config, memory) = (&settings.base, settings.memory);
-        let security = Security::load(settings.security.clone()).map_err(StartFailure::Security)?;
+    /// Binds, builds, starts to serve.
+    pub async fn start(config: Config) -> Result<Node, StartFailure> {
+        let security = Security::load(config.security.clone()).map_err(StartFailure::Security)?;
         let address = SocketAddr::new(config.host, config.port);
         let bind = |error| StartFailure::Bind { address, error };
         let listener = Listener::bind(address).map_err(bind)?;
         let addr = listener.address().map_err(bind)?;
-        let restore = open_restore(config).await?;
+        let restore = open_restore(&config).await?;
         let (connections, replication_tasks) = (Tasks::new(), Tasks::new());
-        let context = NodeContext::new(&settings, addr, &security)?;
+        let context = NodeContext::new(&config, addr, &security)?;
         let (own_host, is_follower) = (context.advertise.host(), matches!(config.role, RoleConfig::Follower));
         security.serve_at(
-            settings.advertise_client.as_ref().map_or(own_host, ClientUrl::host),
+            config.advertise_client.as_ref().map_or(own_host, ClientUrl::host),
             (!is_follower || config.advertise.is_some()).then_some(own_host),
         );
         if let Some(exposure) = security.exposure().filter(|_| !addr.ip().to_canonical().is_loopback()) {
@@ -78,26 +69,26 @@ impl Node {
             RoleConfig::Member(member) => {
                 Room::new(Some(member.data_dir.clone()), member.snapshot_every_bytes)
             }
-            _ => Room::new(None, settings.checkpoint_every_bytes),
+            _ => Room::new(None, config.checkpoint_every_bytes),
         };
         let replication = match &config.role {
             RoleConfig::Member(member) => {
                 let joining = raft::Joining {
-                    is_replica: settings.is_replica,
+                    is_replica: config.is_replica,
                     lookup: Some(context.lookup()),
-                    cluster_name: settings.cluster_name.clone(),
+                    cluster_name: config.cluster_name.clone(),
                     listens_on_loopback: addr.ip().to_canonical().is_loopback(),
                 };
-                let raft = start_raft(&settings, member, joining, &context, restore, &replication_tasks);
+                let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
                 Replication::Raft(raft.await?)
             }
-            _ => Replication::Quorum(start_quorum(&settings, &context, restore, &replication_tasks).await?),
+            _ => Replication::Quorum(start_quorum(&config, &context, restore, &replication_tasks).await?),
         };
         connections.spawn_until_stopped("security files", security.clone().follow_files());
-        connections.spawn_until_stopped("store warnings", replication.clone().log_store_warnings(memory));
+        connections
+            .spawn_until_stopped("store warnings", replication.clone().log_store_warnings(config.memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
-        let Config { node_id, limits, backup, allow_faults, mut allowed_hosts, cors_origins, .. } =
-            settings.base;
+        let Config { node_id, limits, backup, allow_faults, mut allowed_hosts, cors_origins, .. } = config;
         let shutdown_timeout = limits.shutdown_timeout;
         let (service, of_relay) = (replication.clone(), replication.clone());
         let BackupConfig { backups_max, backup_buffer_bytes, .. } = backup;
@@ -115,7 +106,7 @@ impl Node {
             connections.spawn_until_stopped("backups", saving);
         }
         allowed_hosts.push(context.advertise.host().to_owned());
-        allowed_hosts.extend(settings.advertise_client.map(|url| url.host().to_owned()));
+        allowed_hosts.extend(config.advertise_client.map(|url| url.host().to_owned()));
         let router = http::router(ApiSetup {
             node_id,
             addr,
@@ -123,11 +114,10 @@ impl Node {
             client_urls: context.client_urls,
             relay: Relay::new(security.clone(), move || of_relay.cluster_id()),
             security: security.clone(),
-            ignored_settings: settings.ignored,
             limits: limits.clone(),
-            memory,
-            peer_stream: settings.peer_stream,
-            consul_api: settings.consul_api,
+            memory: config.memory,
+            peer_stream: config.peer_stream,
+            consul_api: config.consul_api,
             replication,
             backups,
             allowed_hosts,
@@ -204,12 +194,7 @@ struct NodeContext {
 
 impl NodeContext {
     /// For a node that listens at `addr`: that is its own address too, unless `ADVERTISE` is set.
-    fn new(
-        settings: &NodeConfig,
-        addr: SocketAddr,
-        security: &Security,
-    ) -> Result<NodeContext, StartFailure> {
-        let config = &settings.base;
+    fn new(config: &Config, addr: SocketAddr, security: &Security) -> Result<NodeContext, StartFailure> {
         let mode = if matches!(config.role, RoleConfig::Member(_)) { Mode::Raft } else { Mode::Quorum };
         let advertise = match &config.advertise {
             Some(advertise) => advertise.clone(),
@@ -217,12 +202,12 @@ impl NodeContext {
         };
         let with_tls = || ClientUrl::parse(&format!("https://{}", advertise.authority())).ok();
         let client_url =
-            settings.advertise_client.clone().or_else(|| with_tls().filter(|_| security.serves_https()));
+            config.advertise_client.clone().or_else(|| with_tls().filter(|_| security.serves_https()));
         let client_urls = ClientUrls::new(&advertise, client_url);
         let transport_with = |security: Security| {
             let transport = HttpTransport::new(TransportSettings {
                 reply_bytes_max: config.limits.max_peer_body_bytes.max(PEER_RESPONSE_BYTES_MIN),
-                offers_streams: settings.peer_stream,
+                offers_streams: config.peer_stream,
                 versions: Versions::new(mode),
                 client_urls: client_urls.clone(),
                 resolver: Resolver::system(),
@@ -268,7 +253,7 @@ pub(crate) fn host_name() -> Option<String> {
 
 /// Starts a member in raft mode; its tasks go into `tasks`.
 async fn start_raft(
-    NodeConfig { base: config, memory, .. }: &NodeConfig,
+    config: &Config,
     member: &MemberConfig,
     joining: raft::Joining,
     context: &NodeContext,
@@ -289,17 +274,16 @@ async fn start_raft(
         limits: config.limits.clone(),
         restore,
     };
-    Ok(Raft::start_with(settings, joining, *memory, env).await?)
+    Ok(Raft::start_with(settings, joining, config.memory, env).await?)
 }
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.
 async fn start_quorum(
-    settings: &NodeConfig,
+    config: &Config,
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
 ) -> Result<Quorum, StartFailure> {
-    let config = &settings.base;
     let env = Environment {
         node_id: config.node_id.clone(),
         advertise: context.advertise.clone(),
@@ -311,19 +295,19 @@ async fn start_quorum(
         observer: context.observer.clone(),
         faults: context.faults.clone(),
     };
-    let (limits, cluster_name) = (config.limits.clone(), settings.cluster_name.clone());
-    match (&config.role, settings.follower_dir.clone()) {
+    let (limits, cluster_name) = (config.limits.clone(), config.cluster_name.clone());
+    match (&config.role, config.follower_dir.clone()) {
         (RoleConfig::Leader(leader), _) => Ok(Quorum::start_leader(
             LeaderSettings { leader: leader.clone(), limits, restore },
-            settings.durability,
-            settings.memory,
+            config.durability,
+            config.memory,
             cluster_name,
             env,
         )),
         (_, None) => Ok(Quorum::start_follower(limits, cluster_name, env)),
         (_, Some(directory)) => {
             let folder = directory.display().to_string();
-            let disk = DiskSettings::new(directory, settings.checkpoint_every_bytes, raft::Disk::Threads);
+            let disk = DiskSettings::new(directory, config.checkpoint_every_bytes, raft::Disk::Threads);
             let follower = Quorum::open_follower(limits, disk, cluster_name, env).await;
             follower.map_err(|error| StartFailure::Directory { folder, error })
         }

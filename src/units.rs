@@ -3,8 +3,8 @@
 //! A duration needs a unit, because `MIN_DELAY=5` could be five seconds or five milliseconds. Zero needs none.
 //! Fractions are exact decimals (`0.1ms` is 100,000 ns, not a float near it).
 //!
-//! `humantime` does not fit: it rejects `0.0001h` and `1.0ns`, which releases accept, and reads the typing errors `5M` as five months
-//! and `1 2s` as twelve seconds.
+//! `humantime` does not fit: it reads the typing errors `5M` as five months and `1 2s` as twelve seconds, and
+//! the stored sessions of Consul's API need Go's durations.
 
 use std::time::Duration;
 

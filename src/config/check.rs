@@ -7,21 +7,24 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use tracing_subscriber::EnvFilter;
+
 use super::errors::ConfigErrors;
 use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::{Check, parse_peer};
-use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, NodeConfig, ObserveConfig, RoleConfig};
+use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, ObserveConfig, RoleConfig};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
-use crate::security::{Settings, check_token};
+use crate::mode::Durability;
+use crate::security::check_token;
 use crate::units::{format_duration, format_size};
 
 /// Followers of one leader, at most.
 pub const FOLLOWERS_MAX: usize = 64;
 
 /// Connections of a node, at least: other nodes have some open as well, and a cluster must be able to form.
-pub(super) const CONNECTIONS_MIN: usize = 32;
+const CONNECTIONS_MIN: usize = 32;
 
 /// Nodes that may be expected, at most.
 pub(super) const EXPECT_NODES_MAX: u64 = FOLLOWERS_MAX as u64 + 1;
@@ -54,19 +57,15 @@ pub(super) enum NodeRole {
 }
 
 /// Checks all settings. `errors` are those that reading them has given already. The system has `available` bytes of memory for the node.
-pub(super) fn check(
-    raw: &RawConfig,
-    errors: ConfigErrors,
-    available: usize,
-) -> Result<NodeConfig, ConfigErrors> {
+pub(super) fn check(raw: &RawConfig, errors: ConfigErrors, available: usize) -> Result<Config, ConfigErrors> {
     let mut check = Check { raw, errors };
     let role = check.role();
     let port = check.number(&PORT, 0..=u16::MAX);
     let node_id = check.node_id(role, port);
     let host = check.host();
-    let security = check.security();
+    let mut security = check.security();
     // Certificates then identify the nodes, and tokens the operators.
-    let cluster_token =
+    security.cluster_token =
         check.cluster_token(host, security.requires_peer_tls() && !security.tokens.is_empty());
     check.check_security(&security, role != Some(NodeRole::Member) || check.given(&PEERS).is_some());
     let advertise = check.advertise(role, host);
@@ -77,12 +76,16 @@ pub(super) fn check(
     check.voter(role, &member);
     check.expected_nodes(role, &member, host, port, advertise.as_ref());
     let backup = check.backup();
-    let config = Config {
+    let mut config = Config {
         node_id,
         host,
         port,
         advertise,
-        cluster_token,
+        advertise_client: check.advertise_client(),
+        cluster_name: check.cluster_name(),
+        security,
+        peer_stream: check.switch(&PEER_STREAM),
+        consul_api: check.consul_api(&limits),
         worker_threads: check.number(&WORKER_THREADS, 1..=256),
         log: check.log(),
         log_format: check.log_format(),
@@ -91,55 +94,36 @@ pub(super) fn check(
             Some(NodeRole::Member) => RoleConfig::Member(member),
             Some(NodeRole::Follower) | None => RoleConfig::Follower,
         },
+        is_replica: !check.switch(&VOTER),
+        durability: check.durability(),
+        follower_dir: check.given(&DATA_DIR).filter(|_| role == Some(NodeRole::Follower)).map(Into::into),
+        checkpoint_every_bytes: check.snapshot_every_bytes(),
         limits,
+        memory: check.memory(available),
         backup,
         observe: check.observe(),
         allow_faults: check.switch(&ALLOW_FAULTS),
         allowed_hosts: check.allowed_hosts(),
         cors_origins: check.cors_origins(),
     };
-    let mut config = check.node_config(config, security, available);
-    config.memory.scale(raw, &mut config.base);
+    config.memory.scale(raw, &mut config);
     if check.errors.errors.is_empty() { Ok(config) } else { Err(check.errors) }
 }
 
 impl Check<'_> {
-    /// Adds the settings that a [`Config`] has no field for.
-    pub(super) fn node_config(
-        &mut self,
-        base: Config,
-        mut security: Settings,
-        available: usize,
-    ) -> NodeConfig {
-        security.cluster_token.clone_from(&base.cluster_token);
+    fn consul_api(&mut self, limits: &Limits) -> bool {
         let consul_api = self.switch(&CONSUL_API);
-        self.rule([&CONSUL_API, &MAX_TAIL], !consul_api || base.limits.max_tail >= 3, || {
+        self.rule([&CONSUL_API, &MAX_TAIL], !consul_api || limits.max_tail >= 3, || {
             (
                 "the end of a session writes three keys at once, so MAX_TAIL must be at least 3".into(),
                 "0".into(),
             )
         });
-        NodeConfig {
-            base,
-            security,
-            memory: self.memory(available),
-            cluster_name: self.cluster_name(),
-            peer_stream: self.switch(&PEER_STREAM),
-            consul_api,
-            advertise_client: self.advertise_client(),
-            is_replica: !self.switch(&VOTER),
-            durability: self.read(
-                &DURABILITY,
-                |text| text.parse().map_err(|problem| format!("it {problem}")),
-                |_| Ok(()),
-            ),
-            follower_dir: self
-                .given(&DATA_DIR)
-                .filter(|_| self.given(&ROLE) == Some("follower"))
-                .map(Into::into),
-            checkpoint_every_bytes: self.snapshot_every_bytes(),
-            ignored: Vec::new(),
-        }
+        consul_api
+    }
+
+    fn durability(&mut self) -> Durability {
+        self.read(&DURABILITY, |text| text.parse().map_err(|problem| format!("it {problem}")), |_| Ok(()))
     }
 
     /// The role of the node: given by `ROLE`, or found out by election.
@@ -371,7 +355,7 @@ impl Check<'_> {
         followers
     }
 
-    pub(super) fn backup(&mut self) -> BackupConfig {
+    fn backup(&mut self) -> BackupConfig {
         let path = |text: Option<&str>| text.map(std::path::PathBuf::from);
         BackupConfig {
             restore_from: path(self.given(&RESTORE_FROM)),
@@ -383,7 +367,7 @@ impl Check<'_> {
         }
     }
 
-    pub(super) fn observe(&mut self) -> ObserveConfig {
+    fn observe(&mut self) -> ObserveConfig {
         ObserveConfig {
             predict_rows: self.number(&PREDICT_ROWS, 0..=1_000_000),
             probe_reads: self.number(&PROBE_READS, 0..=1_000),
@@ -413,14 +397,23 @@ impl Check<'_> {
                 .iter()
                 .any(|name| level.eq_ignore_ascii_case(name))
         };
-        // Targets with spans or fields in brackets are left to the subscriber: they may contain commas.
-        let is_wrong = |part: &&str| !is_level(part.rsplit_once('=').map_or(*part, |(_, level)| level));
-        if !text.contains('[')
-            && let Some(wrong) = text.split(',').map(str::trim).find(is_wrong)
-        {
-            self.reject(&LOG, format!("{wrong:?} is not a level: off, error, warn, info, debug or trace"));
+        let directives: Vec<&str> = text.split(',').map(str::trim).collect();
+
+        // The subscriber would take a mistyped level for the name of a target, and log nothing. Spans and
+        // fields, which are in brackets, need no level.
+        for directive in directives.iter().filter(|directive| !directive.contains('[')) {
+            if !is_level(directive.rsplit_once('=').map_or(directive, |(_, level)| level)) {
+                let problem = format!("{directive:?} is not a level: off, error, warn, info, debug or trace");
+                self.reject(&LOG, problem);
+            }
         }
-        text.to_owned()
+
+        // The subscriber misreads a directive that begins with a space.
+        let filter = directives.join(",");
+        if let Err(error) = EnvFilter::try_new(&filter) {
+            self.reject(&LOG, error.to_string());
+        }
+        filter
     }
 
     fn log_format(&mut self) -> LogFormat {

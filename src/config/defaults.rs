@@ -1,10 +1,10 @@
-//! Each section as it is when nothing is set: the defaults of the table, read like given values. Tests begin with these and change
+//! The larger sections as they are when nothing is set: the defaults of the table, read like given values. Tests begin with these and change
 //! what they need, so that a new setting does not touch them.
 
 use super::errors::ConfigErrors;
 use super::raw::RawConfig;
 use super::values::Check;
-use super::{BackupConfig, Limits, MemberConfig, ObserveConfig};
+use super::{Limits, MemberConfig};
 
 fn read_nothing<T>(read: impl FnOnce(&mut Check<'_>) -> T) -> T {
     read(&mut Check { raw: &RawConfig::default(), errors: ConfigErrors::default() })
@@ -13,18 +13,6 @@ fn read_nothing<T>(read: impl FnOnce(&mut Check<'_>) -> T) -> T {
 impl Default for Limits {
     fn default() -> Limits {
         read_nothing(|check| check.limits(None))
-    }
-}
-
-impl Default for BackupConfig {
-    fn default() -> BackupConfig {
-        read_nothing(|check| check.backup())
-    }
-}
-
-impl Default for ObserveConfig {
-    fn default() -> ObserveConfig {
-        read_nothing(|check| check.observe())
     }
 }
 

@@ -9,7 +9,7 @@ const VALUE_SHOWN_MAX: usize = 80;
 
 /// One wrong setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigError {
+pub(crate) struct ConfigError {
     /// The variable.
     pub variable: &'static str,
     /// The value that was given, if it may be shown.
@@ -39,13 +39,13 @@ fn without_password(value: &str) -> String {
 
 /// Everything that is wrong with the settings; at least one thing when it is given as an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ConfigErrors {
+pub struct ConfigErrors {
     /// The settings that are wrong.
-    pub errors: Vec<ConfigError>,
+    pub(crate) errors: Vec<ConfigError>,
     /// Possible reasons, in sentences.
-    pub notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// `LOG_FORMAT=json` is given: a program reads what this node writes.
-    pub wants_json: bool,
+    pub(crate) wants_json: bool,
 }
 
 impl ConfigErrors {
@@ -87,15 +87,3 @@ impl fmt::Display for ConfigErrors {
 }
 
 impl std::error::Error for ConfigErrors {}
-
-/// Every wrong setting, for a program that embeds a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Complaints(pub Vec<ConfigError>);
-
-impl fmt::Display for Complaints {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        ConfigErrors { errors: self.0.clone(), ..ConfigErrors::default() }.fmt(f)
-    }
-}
-
-impl std::error::Error for Complaints {}

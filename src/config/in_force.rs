@@ -3,7 +3,7 @@
 
 use super::raw::names::*;
 use super::raw::{RawConfig, SETTINGS, Setting};
-use super::{Config, MemoryConfig, RoleConfig, format_duration, format_size};
+use super::{Config, RoleConfig, format_duration, format_size};
 
 /// One setting in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub(crate) struct InForce {
 }
 
 /// All settings, in the order of [`SETTINGS`].
-pub(super) fn in_force(raw: &RawConfig, config: &Config, memory: &MemoryConfig) -> Vec<InForce> {
+pub(super) fn in_force(raw: &RawConfig, config: &Config) -> Vec<InForce> {
     let entry = |setting: &Setting| match setting.given(raw).map(str::trim) {
         // A secret.
         Some(value) if setting.name == CLUSTER_TOKEN.name || super::security::is_pem(value) => {
             ("(set, not shown)".to_owned(), false)
         }
         Some(value) => (value.to_owned(), false),
-        None => (default_of(setting, config, memory), true),
+        None => (default_of(setting, config), true),
     };
     let settings = SETTINGS.iter();
     settings
@@ -36,11 +36,12 @@ pub(super) fn in_force(raw: &RawConfig, config: &Config, memory: &MemoryConfig) 
 }
 
 /// The value that holds for a setting that was not given.
-fn default_of(setting: &Setting, config: &Config, memory: &MemoryConfig) -> String {
+fn default_of(setting: &Setting, config: &Config) -> String {
     let member = match &config.role {
         RoleConfig::Member(member) => Some(member),
         _ => None,
     };
+    let memory = config.memory;
     let scaled = [
         (MAX_MEMORY_BYTES, Some(memory.memory_bytes)),
         (MAX_STORE_BYTES, Some(memory.store_bytes)),

@@ -4,19 +4,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::check::{EXPECT_NODES_MAX, MINUTE, NodeRole, SHORTEST};
-use super::errors::ConfigErrors;
-use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::Check;
 use super::{MemberConfig, Synchronous};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::units::format_duration;
-
-/// Returns true under `VOTER=0`. A wrong value counts as not set.
-pub(super) fn is_replica(raw: &RawConfig) -> bool {
-    !Check { raw, errors: ConfigErrors::default() }.switch(&VOTER)
-}
 
 impl Check<'_> {
     /// The settings of raft mode; in quorum mode only their form is checked.
@@ -118,7 +111,7 @@ impl Check<'_> {
         advertise: Option<&PeerUrl>,
     ) {
         let Some(expected) = member.expect_nodes.filter(|_| role == Some(NodeRole::Member)) else { return };
-        if self.errors.has(&EXPECT_NODES) || self.errors.has(&PEERS) || is_replica(self.raw) {
+        if self.errors.has(&EXPECT_NODES) || self.errors.has(&PEERS) || !self.switch(&VOTER) {
             return;
         }
         if member.bootstrap {

@@ -38,7 +38,7 @@ pub struct MemoryConfig {
 }
 
 impl MemoryConfig {
-    /// For a part of a node that a program starts by itself. It serves no key history.
+    /// For tests of a part of a node. It serves no key history.
     pub const UNLIMITED: MemoryConfig = MemoryConfig {
         memory_bytes: BYTES_MAX,
         store_bytes: BYTES_MAX,
@@ -58,7 +58,7 @@ impl MemoryConfig {
     }
 
     /// Lowers the defaults that are too large for this memory. Settings that were given stay.
-    pub(super) fn scale(&self, raw: &RawConfig, config: &mut Config) {
+    pub(super) fn scale(self, raw: &RawConfig, config: &mut Config) {
         let lower = |setting: Setting, value: &mut usize, scaled: usize| {
             if setting.given(raw).is_none() {
                 *value = scaled.min(*value);

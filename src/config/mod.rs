@@ -1,4 +1,4 @@
-//! Settings: what was read from the environment ([`RawConfig`]) and what was checked ([`NodeConfig`]).
+//! Settings: what was read from the environment ([`RawConfig`]) and what was checked ([`Config`]).
 //!
 //! A node takes its settings from environment variables alone, read here and nowhere else. Wrong ones stop the start
 //! with every error at once: the variable, what is wrong, a valid example. [`SETTINGS`] is the table of all of
@@ -8,14 +8,12 @@ mod access;
 mod check;
 mod defaults;
 mod errors;
-mod fallback;
 mod in_force;
 mod member;
 mod memory;
 mod paths;
 mod quotes;
 mod raw;
-mod released;
 mod security;
 mod system;
 #[cfg(test)]
@@ -34,38 +32,15 @@ use crate::mode::Durability;
 
 pub use crate::units::{format_duration, format_size, parse_duration, parse_size};
 pub use check::FOLLOWERS_MAX;
-pub(crate) use errors::ConfigErrors;
-pub use errors::{Complaints, ConfigError as Complaint};
+pub use errors::ConfigErrors;
 pub(crate) use in_force::InForce;
-#[doc(hidden)]
 pub use memory::MemoryConfig;
 use raw::RawConfig;
+use raw::names::DATA_DIR;
 pub use raw::{SETTINGS, Setting};
 pub(crate) use system::{available_memory, memory_of_each};
 
 /// All settings of a node, checked. They are read once, and passed down from here.
-#[derive(Clone, Debug)]
-pub(crate) struct NodeConfig {
-    /// Programs construct this part field by field, so a new setting goes next to it.
-    pub base: Config,
-    pub memory: MemoryConfig,
-    pub cluster_name: Option<String>,
-    pub peer_stream: bool,
-    pub consul_api: bool,
-    pub advertise_client: Option<ClientUrl>,
-    /// `VOTER=0`.
-    pub is_replica: bool,
-    pub durability: Durability,
-    /// `DATA_DIR`, if `ROLE` is `follower`. A program that starts several followers in one process does not set that.
-    pub follower_dir: Option<PathBuf>,
-    /// `SNAPSHOT_EVERY_BYTES`.
-    pub checkpoint_every_bytes: u64,
-    pub security: crate::security::Settings,
-    /// Why given values were replaced by their defaults.
-    pub ignored: Vec<String>,
-}
-
-/// A node's settings, checked.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `NODE_ID` (or `SERVER_ID`).
@@ -76,8 +51,16 @@ pub struct Config {
     pub port: u16,
     /// `ADVERTISE`: where other nodes reach this one; `None` means the address it is bound to.
     pub advertise: Option<PeerUrl>,
-    /// `CLUSTER_TOKEN`.
-    pub cluster_token: Option<String>,
+    /// `ADVERTISE_CLIENT`.
+    pub(crate) advertise_client: Option<ClientUrl>,
+    /// `CLUSTER_NAME`.
+    pub cluster_name: Option<String>,
+    /// Tokens and TLS.
+    pub security: crate::security::Settings,
+    /// `PEER_STREAM`.
+    pub peer_stream: bool,
+    /// `CONSUL_API`.
+    pub consul_api: bool,
     /// `WORKER_THREADS`.
     pub worker_threads: usize,
     /// `LOG`: a filter in the syntax of tracing-subscriber's `EnvFilter`.
@@ -86,8 +69,18 @@ pub struct Config {
     pub log_format: LogFormat,
     /// `MODE` and `ROLE`, and what goes with them.
     pub role: RoleConfig,
+    /// `VOTER=0`.
+    pub is_replica: bool,
+    /// `DURABILITY`.
+    pub durability: Durability,
+    /// A follower's `DATA_DIR`.
+    pub follower_dir: Option<PathBuf>,
+    /// `SNAPSHOT_EVERY_BYTES` in quorum mode.
+    pub checkpoint_every_bytes: u64,
     /// Limits and time-outs that every role has.
     pub limits: Limits,
+    /// The limits on memory.
+    pub memory: MemoryConfig,
     /// Backups, and the one to begin with.
     pub backup: BackupConfig,
     /// The measurements of the node.
@@ -98,6 +91,14 @@ pub struct Config {
     pub allowed_hosts: Vec<String>,
     /// `CORS_ORIGINS`.
     pub cors_origins: Vec<String>,
+}
+
+impl Config {
+    /// Checks these variables as `quorate serve` checks its environment. Of a name given twice, the last
+    /// counts.
+    pub fn from_vars(vars: &[(&str, &str)]) -> Result<Config, ConfigErrors> {
+        Loaded::new(BTreeMap::new(), vars).map(|loaded| loaded.config)
+    }
 }
 
 /// Rows of writes, and what is read and written to check predictions.
@@ -274,21 +275,27 @@ impl Limits {
 /// A node's settings with what there is to say about them.
 #[derive(Clone, Debug)]
 pub(crate) struct Loaded {
-    pub config: NodeConfig,
+    pub config: Config,
     /// All of them as text, without secrets.
     pub in_force: Vec<InForce>,
-    /// Variables that look like settings and are none, and values that were replaced.
+    /// Variables that look like settings and are none, and valid values that may be mistakes.
     pub warnings: Vec<String>,
 }
 
 impl Loaded {
     /// The settings in this process's environment; those in `overrides`, by name, win.
-    pub(crate) fn from_env(overrides: &[(&'static str, &str)]) -> Result<Loaded, ConfigErrors> {
+    pub(crate) fn from_env(overrides: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
         // Not `vars()`: that panics at the first variable of anyone that is not UTF-8.
-        let mut env: BTreeMap<String, OsString> =
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+        let env = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+        Loaded::new(env.collect(), overrides)
+    }
+
+    fn new(mut env: BTreeMap<String, OsString>, overrides: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
+        env.extend(overrides.iter().map(|&(name, value)| (name.into(), value.into())));
         let mut warnings: Vec<String> = env.keys().filter_map(|name| unknown::check_name(name)).collect();
-        let (mut errors, mut vars) = (ConfigErrors::default(), Vec::new());
+        let mut errors = ConfigErrors::default();
+
+        let mut vars = Vec::new();
         for setting in SETTINGS {
             let Some(value) = variables(setting.name).iter().find_map(|name| env.remove(name)) else {
                 continue;
@@ -298,10 +305,28 @@ impl Loaded {
                 Err(_) => errors.push(setting, None, "it is not valid UTF-8"),
             }
         }
-        vars.extend(overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         warnings.extend(quotes::remove(&mut vars));
-        warnings.extend(paths::check(&read(vars.clone()), &mut errors));
-        fallback::load(vars, errors, warnings, available_memory())
+        let raw = read(vars);
+
+        warnings.extend(paths::check(&raw, &mut errors));
+        let config = match check::check(&raw, errors, available_memory()) {
+            Ok(config) => config,
+            Err(errors) => {
+                let wants_json = raw.log_format.as_deref() == Some("json");
+                // A warning is often the very reason for an error about a setting that is missing.
+                return Err(ConfigErrors { notes: warnings, wants_json, ..errors });
+            }
+        };
+
+        warnings.extend(config.memory.warning());
+        if matches!(config.role, RoleConfig::Leader(_)) && DATA_DIR.given(&raw).is_some() {
+            warnings.push(
+                "DATA_DIR is not used: a leader needs no disk, because it recovers the data from its \
+                 followers; give each of them one"
+                    .into(),
+            );
+        }
+        Ok(Loaded { in_force: in_force::in_force(&raw, &config), config, warnings })
     }
 }
 

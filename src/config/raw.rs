@@ -17,7 +17,6 @@ pub struct Setting {
     /// Its meaning.
     pub what: &'static str,
     /// The heading under which the manual lists it.
-    #[doc(hidden)]
     pub group: &'static str,
     read: fn(&RawConfig) -> Option<&str>,
 }

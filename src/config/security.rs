@@ -1,22 +1,9 @@
-//! The settings of TLS and access control. Pure: the files are read by `security`. A wrong value always stops the start.
+//! The settings of TLS and access control. Pure: the files are read by `security`.
 
 use super::raw::Setting;
 use super::raw::names::*;
 use super::values::Check;
 use crate::security::{Settings, Source};
-
-/// All of them.
-pub(super) const SETTINGS: [Setting; 9] = [
-    CLUSTER_TOKEN_FILE,
-    TLS_CERT,
-    TLS_KEY,
-    TLS_CLIENT_CA,
-    PEER_TLS,
-    PEER_TLS_CERT,
-    PEER_TLS_KEY,
-    PEER_TLS_CA,
-    AUTH_FILE,
-];
 
 /// Returns true if the value is the contents of a PEM file, which may be a private key.
 pub(super) fn is_pem(value: &str) -> bool {
@@ -93,18 +80,13 @@ impl Check<'_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::ConfigErrors;
-    use crate::config::fallback::load;
+    use crate::config::Config;
 
     const PEER: &str = "PEER_TLS_CERT=c PEER_TLS_KEY=k PEER_TLS_CA=a";
 
     fn errors(line: &str) -> String {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('=')).chain([("ROLE", "follower")]);
-        let vars = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        load(vars, ConfigErrors::default(), Vec::new(), usize::MAX)
-            .err()
-            .map(|all| all.to_string())
-            .unwrap_or_default()
+        Config::from_vars(&Vec::from_iter(pairs)).err().map(|all| all.to_string()).unwrap_or_default()
     }
 
     #[test]

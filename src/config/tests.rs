@@ -1,15 +1,28 @@
 //! Every error, one by one, and all at once.
 
 use super::errors::ConfigError;
+use super::raw::names::*;
 use super::*;
 
 const LEADER: &[(&str, &str)] = &[("ROLE", "leader"), ("FOLLOWERS", "a:1,b:2,c:3,d:4,e:5")];
 const FOLLOWER: &[(&str, &str)] = &[("ROLE", "follower")];
 
+/// The settings of TLS and of token files, which need each other.
+const SECURITY: [Setting; 9] = [
+    CLUSTER_TOKEN_FILE,
+    TLS_CERT,
+    TLS_KEY,
+    TLS_CLIENT_CA,
+    PEER_TLS,
+    PEER_TLS_CERT,
+    PEER_TLS_KEY,
+    PEER_TLS_CA,
+    AUTH_FILE,
+];
+
 fn check(base: &[(&str, &str)], more: &[(&str, &str)]) -> Result<Config, ConfigErrors> {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     check::check(&read(base.iter().chain(more).map(owned)), ConfigErrors::default(), usize::MAX)
-        .map(|config| config.base)
 }
 
 fn variables(result: &Result<Config, ConfigErrors>) -> Vec<&'static str> {
@@ -30,7 +43,10 @@ fn values_are_read_as_people_type_them() {
     ];
     let config =
         check(&typed, &[("CLUSTER_TOKEN", "\u{feff}secret\r\n"), ("BACKUP_EVERY", "1h30m")]).unwrap();
-    assert_eq!((config.cluster_token.as_deref(), config.log_format), (Some("secret"), LogFormat::Json));
+    assert_eq!(
+        (config.security.cluster_token.as_deref(), config.log_format),
+        (Some("secret"), LogFormat::Json)
+    );
     assert_eq!(config.backup.backup_every, Duration::from_mins(90));
 }
 
@@ -42,12 +58,6 @@ fn nearly_any_text_is_a_cluster_name() {
     }
     for name in ["a\nb", &"x".repeat(256)] {
         assert_eq!(variables(&check(FOLLOWER, &[("CLUSTER_NAME", name)])), ["CLUSTER_NAME"]);
-        let vars = [("ROLE", "follower"), ("CLUSTER_NAME", name)]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let Ok(loaded) = fallback::load(vars.into(), ConfigErrors::default(), Vec::new(), usize::MAX) else {
-            panic!("{name:?} stops the start")
-        };
-        assert_eq!((loaded.config.cluster_name, loaded.config.ignored.len()), (None, 1));
     }
 }
 
@@ -56,7 +66,7 @@ fn defaults_are_those_of_the_contract() {
     let config = check(LEADER, &[]).unwrap();
     assert_eq!((config.node_id.as_str(), config.host.to_string().as_str()), ("leader-5000", "127.0.0.1"));
     assert_eq!((config.port, config.worker_threads, config.log.as_str()), (5000, 1, "info"));
-    assert_eq!((config.advertise, config.cluster_token), (None, None));
+    assert_eq!((config.advertise, config.security.cluster_token), (None, None));
     let RoleConfig::Leader(leader) = config.role else { panic!("not a leader") };
     let LeaderConfig { followers, write_quorum, min_delay, max_delay, recovery_wait } = leader;
     assert_eq!((followers.len(), write_quorum), (5, 3));
@@ -113,6 +123,7 @@ fn every_other_wrong_setting_is_refused_by_name() {
         (FOLLOWER, &[("PORT", "http")], "PORT"),
         (LEADER, &[("HOST", "0.0.0.0"), ("CLUSTER_TOKEN", "t")], "ADVERTISE"),
         (LEADER, &[("ADVERTISE", "leader")], "ADVERTISE"),
+        (LEADER, &[("ADVERTISE_CLIENT", "127.0.0.1:0")], "ADVERTISE_CLIENT"),
         (LEADER, &[("ADVERTISE", "0.0.0.0:5000")], "ADVERTISE"),
         (LEADER, &[("ADVERTISE", "[::]:5000")], "ADVERTISE"),
         (LEADER, &[("ADVERTISE", "https://leader:5000")], "ADVERTISE"),
@@ -124,6 +135,10 @@ fn every_other_wrong_setting_is_refused_by_name() {
         (LEADER, &[("WORKER_THREADS", "0")], "WORKER_THREADS"),
         (LEADER, &[("LOG", "loud")], "LOG"),
         (LEADER, &[("LOG", "info,quorate=loud")], "LOG"),
+        (LEADER, &[("LOG", "quorate[span]=loud")], "LOG"),
+        (LEADER, &[("LOG", "loud,quorate[span]=info")], "LOG"),
+        (LEADER, &[("MAX_CONNECTIONS", "31")], "MAX_CONNECTIONS"),
+        (LEADER, &[("CONSUL_API", "1"), ("MAX_TAIL", "2")], "CONSUL_API"),
         (LEADER, &[("MAX_DELAY", "2s")], "MAX_DELAY"),
         (LEADER, &[("WRITE_TIMEOUT", "0s")], "WRITE_TIMEOUT"),
         (LEADER, &[("MAX_KEY_BYTES", "0")], "MAX_KEY_BYTES"),
@@ -200,7 +215,7 @@ fn what_people_write_is_understood() {
             ("ADVERTISE", "leader:5000"),
             ("SERVER_ID", " leader "),
             ("WRITE_QUORUM", ""),
-            ("LOG", "warn,quorate=debug"),
+            ("LOG", "warn, quorate=debug, [span]"),
             ("MIN_DELAY", "0ms"),
             ("MAX_DELAY", "0ms"),
             ("host", "nonsense"),
@@ -209,6 +224,7 @@ fn what_people_write_is_understood() {
     )
     .unwrap();
     assert_eq!(config.node_id, "leader");
+    assert_eq!(config.log, "warn,quorate=debug,[span]");
     assert_eq!(config.advertise, Some(PeerUrl::parse("leader:5000").unwrap()));
     assert!(check(FOLLOWER, &[("HOST", "::1")]).is_ok());
     assert!(check(FOLLOWER, &[("HOST", "localhost"), ("PORT", "0")]).is_ok());
@@ -225,13 +241,24 @@ fn every_default_and_every_example_is_valid() {
             if value.is_empty() {
                 continue;
             }
-            // These need each other.
-            let is_needed = |_: &&Setting| security::SETTINGS.iter().any(|other| other.name == setting.name);
-            let others = security::SETTINGS.iter().filter(is_needed);
+            let is_needed = |_: &&Setting| SECURITY.iter().any(|other| other.name == setting.name);
+            let others = SECURITY.iter().filter(is_needed);
             let given: Vec<_> =
                 others.map(|other| (other.name, other.example)).chain([(setting.name, value)]).collect();
             let result = check(base, &given);
             assert!(result.is_ok(), "{}={value}: {result:?}", setting.name);
+        }
+    }
+}
+
+/// The compose files give many settings an empty value.
+#[test]
+fn an_empty_value_of_any_setting_counts_as_not_set() {
+    let unset = format!("{:?}", from_vars(FOLLOWER));
+    for name in SETTINGS.iter().flat_map(|setting| super::variables(setting.name)) {
+        for empty in ["", " "] {
+            let config = from_vars(&[&[(name.as_str(), empty)], FOLLOWER].concat());
+            assert_eq!(format!("{config:?}"), unset, "{name}");
         }
     }
 }
@@ -364,7 +391,7 @@ fn the_settings_in_force_have_every_name_and_no_secret() {
     let vars = [("ROLE", "follower"), ("PORT", "7"), ("CLUSTER_TOKEN", "hunter2"), ("MIN_DELAY", "0")];
     let raw = read(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let config = check::check(&raw, ConfigErrors::default(), 1 << 40).unwrap();
-    let all = in_force::in_force(&raw, &config.base, &config.memory);
+    let all = in_force::in_force(&raw, &config);
     assert_eq!(
         all.iter().map(|one| one.name).collect::<Vec<_>>(),
         SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>()
@@ -400,36 +427,17 @@ fn common_mistakes_in_a_list_of_addresses_are_named() {
 }
 
 fn from_vars(vars: &[(&str, &str)]) -> Config {
-    Config::from_vars(vars.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))).unwrap()
-}
-
-#[test]
-fn the_settings_of_security_may_have_quotes_and_are_never_ignored() {
-    let vars = |quote: &str| {
-        let of_security = security::SETTINGS
-            .map(|setting| (setting.name.to_owned(), format!("{quote}{}{quote}", setting.example)));
-        [&of_security[..], &[("ROLE".into(), "follower".into())]].concat()
-    };
-    let mut quoted = vars("\"");
-    quotes::remove(&mut quoted);
-    let files = |vars| values::Check { raw: &read(vars), errors: ConfigErrors::default() }.security();
-    assert_eq!(files(quoted), files(vars("")));
-    assert_eq!(
-        Config::from_vars(vars("")).unwrap_err().0.len(),
-        security::SETTINGS.len(),
-        "a `Config` cannot hold them"
-    );
+    Config::from_vars(vars).unwrap()
 }
 
 #[test]
 fn every_setting_but_the_token_means_the_same_in_quotes() {
-    for setting in
-        SETTINGS.iter().filter(|setting| security::SETTINGS.iter().all(|other| other.name != setting.name))
-    {
+    let security = SECURITY.map(|setting| (setting.name, setting.example));
+    for setting in SETTINGS {
         let load = |value: &str| {
             let raft = ["DATA_DIR", "PEERS", "BOOTSTRAP"].contains(&setting.name);
             let base = if raft { &[("MODE", "raft")] } else { LEADER };
-            format!("{:?}", from_vars(&[base, &[(setting.name, value)]].concat()))
+            format!("{:?}", from_vars(&[base, &security, &[(setting.name, value)]].concat()))
         };
         for quote in ['"', '\''] {
             let is_same = load(&format!("{quote}{}{quote}", setting.example)) == load(setting.example);

@@ -76,17 +76,18 @@ impl Source {
 
 /// The files of a node. An empty list turns that part off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// `TLS_CERT`, `TLS_KEY`, and perhaps `TLS_CLIENT_CA`.
-    pub clients: Vec<Source>,
+    pub(crate) clients: Vec<Source>,
     /// `PEER_TLS_CERT`, `PEER_TLS_KEY` and `PEER_TLS_CA`.
-    pub peers: Vec<Source>,
+    pub(crate) peers: Vec<Source>,
     /// `PEER_TLS=prefer`.
-    pub allows_plain_peers: bool,
+    pub(crate) allows_plain_peers: bool,
     /// `AUTH_FILE`.
-    pub tokens: Vec<Source>,
+    pub(crate) tokens: Vec<Source>,
+    /// `CLUSTER_TOKEN`.
     pub cluster_token: Option<String>,
-    pub cluster_token_file: Vec<Source>,
+    pub(crate) cluster_token_file: Vec<Source>,
 }
 
 impl Settings {

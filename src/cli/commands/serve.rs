@@ -11,7 +11,7 @@ use crate::cli::process::child::die_with_parent;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::process::{descriptors, notify};
 use crate::cli::{CliError, print};
-use crate::config::{ConfigErrors, InForce, Loaded, LogFormat, NodeConfig, RoleConfig, SETTINGS};
+use crate::config::{Config, ConfigErrors, InForce, Loaded, LogFormat, RoleConfig, SETTINGS};
 use crate::node::{Node, StartFailure};
 
 /// The time to wait for threads that still block after the node has stopped.
@@ -41,14 +41,14 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     let overrides: &[(&str, &str)] = if args.bootstrap { &[("BOOTSTRAP", "1")] } else { &[] };
     let loaded = Loaded::from_env(overrides).map_err(|errors| wrong_settings(&errors))?;
     let Loaded { mut config, in_force, warnings } = loaded;
-    if args.bootstrap && !matches!(config.base.role, RoleConfig::Member(_)) {
+    if args.bootstrap && !matches!(config.role, RoleConfig::Member(_)) {
         return Err(CliError::Usage("--bootstrap forms a raft cluster: it needs MODE=raft".into()));
     }
     if args.print_settings {
         let notes: String = warnings.iter().map(|warning| format!("\n{warning}\n")).collect();
         return print(&format!("{}{notes}", settings_table(&in_force)));
     }
-    let log = Logger::start(&config.base.log, config.base.log_format)?;
+    let log = Logger::start(&config.log, config.log_format)?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     warn_of_default_directory(&config, &in_force);
     let given = in_force.iter().filter(|setting| !setting.is_default);
@@ -68,8 +68,8 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
 }
 
 /// A member's default directory depends on where it is started, and in a container lies outside the volume.
-fn warn_of_default_directory(config: &NodeConfig, in_force: &[InForce]) {
-    if let RoleConfig::Member(member) = &config.base.role
+fn warn_of_default_directory(config: &Config, in_force: &[InForce]) {
+    if let RoleConfig::Member(member) = &config.role
         && in_force.iter().any(|setting| setting.name == "DATA_DIR" && setting.is_default)
     {
         let path = std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
@@ -93,15 +93,15 @@ fn wrong_settings(errors: &ConfigErrors) -> CliError {
     }
 }
 
-fn run_node(config: NodeConfig) -> Result<(), CliError> {
+fn run_node(config: Config) -> Result<(), CliError> {
     use_small_pages();
-    let mut builder = if config.base.worker_threads == 1 {
+    let mut builder = if config.worker_threads == 1 {
         tokio::runtime::Builder::new_current_thread()
     } else {
         tokio::runtime::Builder::new_multi_thread()
     };
     let runtime = builder
-        .worker_threads(config.base.worker_threads)
+        .worker_threads(config.worker_threads)
         .enable_all()
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
@@ -110,12 +110,12 @@ fn run_node(config: NodeConfig) -> Result<(), CliError> {
     result
 }
 
-async fn serve(config: NodeConfig) -> Result<(), CliError> {
+async fn serve(config: Config) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
-    let node_id = config.base.node_id.clone();
+    let node_id = config.node_id.clone();
     let scheme = if config.security.clients.is_empty() { "http" } else { "https" };
     let node = tokio::select! {
-        node = Node::run(config) => node.map_err(|error| not_started(&error))?,
+        node = Node::start(config) => node.map_err(|error| not_started(&error))?,
         // It may have to wait for others.
         (signal, result) = next_stop(&mut signals) => {
             tracing::info!("{signal}: stopping before the node has started");

@@ -5,7 +5,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::{NodeConfig, RoleConfig};
+use crate::config::{Config, RoleConfig};
 
 /// Descriptors kept for what is no connection of a client: the data folder, snapshots, the runtime, the log, and
 /// connections to [`NODES_IN_RESERVE`] other nodes.
@@ -16,7 +16,7 @@ const NODES_IN_RESERVE: usize = 8;
 const DESCRIPTORS_PER_NODE: usize = 8;
 
 /// Raises the limit of this process and cuts `MAX_CONNECTIONS` to it.
-pub(crate) fn fit(NodeConfig { base: config, consul_api, .. }: &mut NodeConfig) {
+pub(crate) fn fit(config: &mut Config) {
     let Some(limit) = raise() else { return };
     let nodes = match &config.role {
         RoleConfig::Leader(leader) => leader.followers.len(),
@@ -24,7 +24,7 @@ pub(crate) fn fit(NodeConfig { base: config, consul_api, .. }: &mut NodeConfig) 
         RoleConfig::Follower => 0,
     };
     // A request to Consul's API may take a second connection, to the leader.
-    let room = room(limit, nodes).div_ceil(if *consul_api { 2 } else { 1 });
+    let room = room(limit, nodes).div_ceil(if config.consul_api { 2 } else { 1 });
     let asked = config.limits.max_connections;
     if asked <= room {
         return;

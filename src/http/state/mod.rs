@@ -53,8 +53,6 @@ pub(crate) struct ApiSetup {
     pub relay: Relay,
     /// The addresses at which clients reach this node and the others.
     pub client_urls: ClientUrls,
-    /// Why given settings were replaced by their defaults.
-    pub ignored_settings: Vec<String>,
     /// Sizes and times of requests.
     pub limits: Limits,
     /// The limits on memory.

@@ -86,18 +86,13 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (data_dir, directory) = (root.path().join("data"), root.path().join("backups"));
         let vars = [("MODE", "raft"), ("DATA_DIR", data_dir.to_str().unwrap())];
-        let config =
-            Config::from_vars(vars.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        let config = Config::from_vars(&vars).unwrap();
         let RoleConfig::Member(member) = &config.role else { panic!("not a member") };
         let (tasks, address) = (Tasks::new(), "127.0.0.1:1".parse().unwrap());
-        let context =
-            NodeContext::new(&config.clone().completed().unwrap(), address, &Default::default()).unwrap();
+        let context = NodeContext::new(&config, address, &Default::default()).unwrap();
         let joining = Joining::default();
-        let node = Replication::Raft(
-            start_raft(&config.clone().completed().unwrap(), member, joining, &context, None, &tasks)
-                .await
-                .unwrap(),
-        );
+        let node =
+            Replication::Raft(start_raft(&config, member, joining, &context, None, &tasks).await.unwrap());
         let value = Value::from_json_text(&format!("\"{}\"", "x".repeat(VALUE_BYTES as usize)));
         let write = || {
             let change = Some(value.clone()).into();

@@ -30,6 +30,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Output, Stdio};
 
+use quorate::config::SETTINGS;
 use rustix::process::{Signal, kill_process};
 
 use crate::support::command::{DEADLINE, exit_code, pid_of, quorate, run, wait_until};
@@ -98,6 +99,25 @@ fn wrong_settings_stop_the_start_with_every_error_at_once() {
             assert!(stderr.contains(error), "{env:?}: {error:?} is not in\n{stderr}");
         }
         assert!(stderr.contains("(for example "), "{env:?}: no example in\n{stderr}");
+    }
+}
+
+#[test]
+fn a_wrong_value_of_any_setting_ends_with_code_2() {
+    // No number, keyword or address. Its control character is wrong in a name, its space in a token, its
+    // scheme in a directory, and its PEM header in place of a file.
+    const WRONG: &str = "x://-----BEGIN \u{1}.";
+    let directory = tempfile::tempdir().unwrap();
+    let shared = [("PORT", "0"), ("DATA_DIR", directory.path().to_str().unwrap())];
+
+    // A follower opens no backup and writes none, so any path will do there.
+    let roles = [(("MODE", "raft"), &[][..]), (("ROLE", "follower"), &["BACKUP_DIR", "RESTORE_FROM"])];
+    for (role, unused) in roles {
+        for name in SETTINGS.iter().map(|setting| setting.name).filter(|name| !unused.contains(name)) {
+            let (code, _, stderr) = run(&["serve"], &[&shared[..], &[role, (name, WRONG)]].concat());
+            let is_named = [':', '='].iter().any(|next| stderr.contains(&format!(" {name}{next}")));
+            assert!(code == 2 && is_named, "{name} with {role:?} ends with {code}: {stderr}");
+        }
     }
 }
 
@@ -174,14 +194,14 @@ fn help_and_version_are_no_errors_and_help_names_every_setting() {
     assert_eq!(run(&["--version"], &[]).1, format!("quorate {}\n", env!("CARGO_PKG_VERSION")));
     let (code, stdout, _) = run(&["serve", "--help"], &[]);
     assert_eq!(code, 0);
-    for setting in quorate::config::SETTINGS {
+    for setting in SETTINGS {
         assert!(stdout.contains(setting.name), "{} is not in\n{stdout}", setting.name);
     }
     assert!(!stdout.contains("die-with-parent"), "{stdout}");
     // Lines that clap had to break went on below the names, and read like settings of their own.
     let (_, settings) = stdout.split_once("Environment variables").unwrap();
     for line in settings.lines().filter(|line| line.starts_with("  ")) {
-        let is_setting = quorate::config::SETTINGS.iter().any(|setting| line[2..].starts_with(setting.name));
+        let is_setting = SETTINGS.iter().any(|setting| line[2..].starts_with(setting.name));
         assert!(is_setting || line.starts_with(&" ".repeat(25)), "{line:?} in\n{stdout}");
         assert!(line.chars().count() <= 80, "{line:?}");
     }

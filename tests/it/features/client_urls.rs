@@ -97,12 +97,11 @@ fn quorum_nodes_name_their_addresses_for_clients() {
     check_responses(&cluster, 0);
     check_commands(&cluster, 0, "quorum", by_name);
 
-    // A wrong value only warns, and the followers forget the old one.
+    // Without the setting, the followers forget the old address.
     cluster.kill(&[0]);
-    cluster.nodes[0].set("ADVERTISE_CLIENT", "127.0.0.1:0");
+    cluster.nodes[0].unset("ADVERTISE_CLIENT");
     cluster.restart(&[0]);
     cluster.wait_whole(0);
-    cluster.nodes[0].wait_for_log("this address is unreachable");
     let error = not_leader(&cluster.nodes[1]);
     assert_eq!((&error["leader"], error.get("leader_peer")), (&json!(cluster.nodes[0].url()), None));
 }

@@ -299,7 +299,7 @@ async fn bad_questions_are_refused_in_quorum_mode() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_token_members_are_not_changed_without_it() {
-    let secret = |config: &mut quorate::config::Config| config.cluster_token = Some("secret".into());
+    let secret = |config: &mut quorate::config::Config| config.security.cluster_token = Some("secret".into());
     let cluster = InProcess::tuned(1, 1, secret).await;
     let (status, answer) = cluster.post(0, "/cluster/members", r#"{"url":"127.0.0.1:1"}"#).await;
     assert_eq!((status, &answer["error"]), (401, &json!("unauthorized")), "{answer}");

@@ -413,7 +413,7 @@ async fn forged_and_stale_messages_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_who_has_the_token_is_a_peer() {
-    let token = |config: &mut quorate::config::Config| config.cluster_token = Some("s3cret".into());
+    let token = |config: &mut quorate::config::Config| config.security.cluster_token = Some("s3cret".into());
     let cluster = InProcess::tuned(2, 2, token).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;

@@ -17,7 +17,7 @@ const JSON: &str = "content-type: application/json\r\n";
 const OFFER: &str = "content-type: application/json\r\nconnection: upgrade\r\nupgrade: quorate-stream/1\r\n";
 
 async fn cluster() -> InProcess {
-    let cluster = InProcess::tuned(1, 1, |config| config.cluster_token = Some(TOKEN.into())).await;
+    let cluster = InProcess::tuned(1, 1, |config| config.security.cluster_token = Some(TOKEN.into())).await;
     cluster.write("k", "1").await;
     cluster
 }

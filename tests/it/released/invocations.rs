@@ -1,88 +1,8 @@
-//! Environments, command lines and requests that worked with 3ea0dad, beyond those in its recorded conversations.
+//! Command lines and requests that work with the last release, beyond those in its recorded conversations.
 
-use std::collections::BTreeMap;
-
-use quorate::config::{Config, SETTINGS};
 use serde_json::{Value, json};
 
-use super::Release;
 use super::nodes::{Nodes, quorate};
-use crate::support::processes::Cluster;
-
-#[test]
-fn a_cluster_starts_with_few_connections_and_the_variables_of_other_programs() {
-    let settings = [
-        ("MAX_CONNECTIONS", "16"),
-        ("LOG_FORMAT", "pretty"),
-        ("ALLOWED_HOSTS", "*"),
-        ("CORS_ORIGINS", "[]"),
-        ("BACKUP_KEEP", "7d"),
-    ];
-    let cluster = Cluster::start(2, 2, &settings);
-    let leader = &cluster.nodes[0];
-    assert_eq!(leader.post("/write", &json!({"key": "k", "value": 1})).unwrap().status, 200);
-    leader.wait_for_log("MAX_CONNECTIONS=16 was raised to 32");
-    for (name, value) in &settings[1..] {
-        leader.wait_for_log(&format!("{name}={value}: "));
-    }
-}
-
-#[test]
-fn a_wrong_value_of_a_later_setting_stops_the_start_only_where_its_default_is_unsafe() {
-    let releases: Vec<BTreeMap<String, Value>> =
-        Release::all().iter().map(|release| release.json("settings.json")).collect();
-    let fatal = |base: &[(&str, &str)]| -> Vec<&str> {
-        let later =
-            SETTINGS.iter().filter(|setting| releases.iter().any(|known| !known.contains_key(setting.name)));
-        let stops = |name: &&str| {
-            let vars = base.iter().copied().chain([(*name, "?")]);
-            Config::from_vars(vars.map(|(name, value)| (name.into(), value.into()))).is_err()
-        };
-        later.map(|setting| setting.name).filter(stops).collect()
-    };
-    assert_eq!(
-        fatal(&[("ROLE", "follower")]),
-        [
-            "DURABILITY",
-            "AUTH_FILE",
-            "CLUSTER_TOKEN_FILE",
-            "TLS_CERT",
-            "TLS_KEY",
-            "TLS_CLIENT_CA",
-            "PEER_TLS",
-            "PEER_TLS_CERT",
-            "PEER_TLS_KEY",
-            "PEER_TLS_CA",
-            "KEY_HISTORY_BYTES",
-            "IDEMPOTENCY_TTL",
-            "IDEMPOTENCY_MAX",
-            "IDEMPOTENCY_MAX_BYTES"
-        ]
-    );
-    assert_eq!(
-        fatal(&[("MODE", "raft"), ("BACKUP_DIR", "b")]),
-        [
-            "DURABILITY",
-            "EXPECT_NODES",
-            "VOTER",
-            "AUTH_FILE",
-            "CLUSTER_TOKEN_FILE",
-            "TLS_CERT",
-            "TLS_KEY",
-            "TLS_CLIENT_CA",
-            "PEER_TLS",
-            "PEER_TLS_CERT",
-            "PEER_TLS_KEY",
-            "PEER_TLS_CA",
-            "BACKUP_EVERY",
-            "BACKUP_KEEP",
-            "KEY_HISTORY_BYTES",
-            "IDEMPOTENCY_TTL",
-            "IDEMPOTENCY_MAX",
-            "IDEMPOTENCY_MAX_BYTES"
-        ]
-    );
-}
 
 #[test]
 fn a_timeout_without_a_unit_is_in_seconds_for_every_command() {

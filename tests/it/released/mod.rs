@@ -3,11 +3,8 @@
 mod conversations;
 mod difference;
 mod edited;
-mod embedded;
 mod invocations;
 mod legacy_keys;
-mod library_2e27b1b;
-mod library_3ea0dad;
 mod nodes;
 mod stored;
 mod surface;

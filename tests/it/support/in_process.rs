@@ -1,42 +1,29 @@
 //! Whole clusters in one process, for the tests: nodes on ports the system chooses, clients that are quorate's own,
 //! and waiting for conditions, never for a while.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::processes::TIME_LIMIT;
 use super::turns;
 use bytes::Bytes;
 use quorate::address::PeerUrl;
-use quorate::config::{BackupConfig, Config, LeaderConfig, Limits, ObserveConfig, RoleConfig};
+use quorate::config::{Config, LeaderConfig, Limits, RoleConfig};
 use quorate::node::Node;
 use quorate::wire::{HttpClient, HttpResponse};
 use serde_json::Value;
 
 /// A node's settings: the defaults of the program, but quick.
 pub(crate) fn config(node_id: &str, role: RoleConfig) -> Config {
-    Config {
-        node_id: node_id.into(),
-        host: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        port: 0,
-        advertise: None,
-        cluster_token: None,
-        worker_threads: 2,
-        log: "warn".into(),
-        log_format: quorate::config::LogFormat::Text,
-        role,
-        limits: Limits {
-            heartbeat_interval: Duration::from_millis(50),
-            max_peer_body_bytes: 8 << 20,
-            max_waiting_reads: 1024,
-            ..Limits::default()
-        },
-        backup: BackupConfig::default(),
-        observe: ObserveConfig::default(),
-        allow_faults: false,
-        allowed_hosts: Vec::new(),
-        cors_origins: Vec::new(),
-    }
+    let mut config = Config::from_vars(&[("ROLE", "follower"), ("NODE_ID", node_id), ("PORT", "0")]).unwrap();
+    config.role = role;
+    config.limits = Limits {
+        heartbeat_interval: Duration::from_millis(50),
+        max_peer_body_bytes: 8 << 20,
+        max_waiting_reads: 1024,
+        ..Limits::default()
+    };
+    config
 }
 
 /// A leader of these followers.

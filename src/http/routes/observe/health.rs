@@ -81,9 +81,6 @@ pub(crate) struct HealthResponse {
     /// This node's values of the settings that should be equal on all nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     shared_settings: Option<SharedSettings>,
-    /// Settings whose values were wrong, so that their defaults apply.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    ignored_settings: Vec<String>,
     /// The backups in a follower's `DATA_DIR` of data that the cluster has gone on without.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     given_up_files: Vec<String>,
@@ -356,7 +353,6 @@ impl HealthResponse {
             access: None,
             timing: None,
             shared_settings: None,
-            ignored_settings: Vec::new(),
             given_up_files: Vec::new(),
             rollback_obstacles: None,
             build: None,
@@ -514,7 +510,6 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.access = Some(AccessResponse::new(&api));
     answer.timing = Some(api.replication.timing().into());
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
-    answer.ignored_settings.clone_from(&api.ignored_settings);
     answer.given_up_files = api.replication.given_up_files();
     answer.rollback_obstacles = Some(Vec::new());
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
