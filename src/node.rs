@@ -274,7 +274,7 @@ async fn start_raft(
         limits: config.limits.clone(),
         restore,
     };
-    Ok(Raft::start_with(settings, joining, config.memory, env).await?)
+    Ok(Raft::start(settings, joining, config.memory, env).await?)
 }
 
 /// Starts this node's part in quorum mode; its tasks go into `tasks`.

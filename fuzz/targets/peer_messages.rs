@@ -47,7 +47,7 @@ fuzz_target!(|bytes: &[u8]| {
             observer: Observer::default(),
             faults: Faults::default(),
         };
-        let follower = Quorum::follower(Limits::default(), env);
+        let follower = Quorum::start_follower(Limits::default(), None, env);
         for message in bytes.split(|byte| *byte == b'\n') {
             let Some((route, body)) = message.split_first() else { continue };
             let path = PeerPath::ALL[usize::from(*route) % PeerPath::ALL.len()];

@@ -90,7 +90,8 @@ impl Request {
 }
 
 impl Write {
-    pub(crate) fn into_request(self, durability: Option<Durability>) -> Request {
+    /// The request for it. A `durability` of `None` is the leader's default.
+    pub fn into_request(self, durability: Option<Durability>) -> Request {
         let Write { key, change, quorum, if_version, is_traced } = self;
         Request {
             action: Action::Write(Operation { key, change, if_version }),

@@ -4,7 +4,6 @@
 //! well; the follower's side of it is in [`follower`](super::follower).
 
 mod hash_check;
-mod released;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +27,12 @@ use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, WriteFailure,
+    Committed, Found, Page, ReadError, ReadOptions, Request, TransactionRequest, Unavailable, Write,
+    WriteError, WriteFailure, Written, released,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::{ClusterView, Role};
+use crate::replication::status::{ClusterStatus, ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, LeaseId, Store, Version};
@@ -44,7 +44,7 @@ use crate::wire::{
 
 /// A node of quorum mode. Cheap to clone.
 #[derive(Clone)]
-pub struct Quorum(Arc<Side>, released::HandleDurability);
+pub struct Quorum(Arc<Side>);
 
 enum Side {
     Leader(Arc<Shared>),
@@ -53,7 +53,6 @@ enum Side {
 
 impl Quorum {
     /// A leader. It starts to recover at once.
-    #[doc(hidden)]
     pub fn start_leader(
         settings: LeaderSettings,
         durability: Durability,
@@ -73,7 +72,7 @@ impl Quorum {
 
     fn start(side: Side, tasks: &Tasks) -> Quorum {
         let side = Arc::new(side);
-        let quorum = Quorum(side.clone(), None);
+        let quorum = Quorum(side.clone());
         tasks.spawn_until_stopped("hash check", compare_states(side.clone()));
         tasks.spawn_until_stopped("watch contact", async move {
             match &*side {
@@ -142,12 +141,7 @@ impl Quorum {
     }
 
     /// A blank follower. It waits for a leader.
-    pub fn follower(limits: Limits, env: Environment) -> Quorum {
-        Quorum::start_follower(limits, None, env)
-    }
-
-    /// The same with `CLUSTER_NAME`.
-    pub(crate) fn start_follower(limits: Limits, cluster_name: Option<String>, env: Environment) -> Quorum {
+    pub fn start_follower(limits: Limits, cluster_name: Option<String>, env: Environment) -> Quorum {
         let tasks = env.tasks.clone();
         let mut node = Box::new(FollowerNode::new(limits, env));
         node.cluster_name = cluster_name;
@@ -155,16 +149,7 @@ impl Quorum {
     }
 
     /// A follower that keeps its data on disk, with what its directory holds. The error says what to do.
-    pub async fn follower_with_disk(
-        limits: Limits,
-        disk: DiskSettings,
-        env: Environment,
-    ) -> Result<Quorum, String> {
-        Quorum::open_follower(limits, disk, None, env).await
-    }
-
-    /// The same with `CLUSTER_NAME`.
-    pub(crate) async fn open_follower(
+    pub async fn open_follower(
         limits: Limits,
         disk: DiskSettings,
         cluster_name: Option<String>,
@@ -240,7 +225,6 @@ impl Quorum {
     }
 
     /// Carries out a change and waits for its quorum.
-    #[doc(hidden)]
     pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let shared = match &*self.0 {
             Side::Leader(shared) => shared,
@@ -248,6 +232,16 @@ impl Quorum {
         };
         let durability = shared.durability_of(request.durability).await;
         shared.submit(request, durability).await
+    }
+
+    /// Stores a write and waits for its quorum.
+    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
+        released(self.submit(write.into_request(None)).await)
+    }
+
+    /// Carries out a transaction and waits for its quorum.
+    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+        released(self.submit(request.into_request()).await)
     }
 
     /// Reads a key from this node's store.
@@ -288,7 +282,6 @@ impl Quorum {
     }
 
     /// The changes that can no longer vanish, with the values that they replaced.
-    #[doc(hidden)]
     pub fn key_history(&self) -> Result<HistoryView, ReadError> {
         match &*self.0 {
             Side::Leader(shared) => shared.key_history().map_err(ReadError::Unavailable),
@@ -368,6 +361,11 @@ impl Quorum {
             Side::Leader(shared) => shared.enter_watch(),
             Side::Follower(node) => node.enter_watch(),
         }
+    }
+
+    /// The cluster as this node sees it.
+    pub fn status(&self) -> ClusterStatus {
+        self.cluster_view().released()
     }
 
     /// The cluster as this node sees it.
@@ -520,7 +518,6 @@ impl Quorum {
     }
 
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
-    #[doc(hidden)]
     pub fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
         let Side::Leader(shared) = &*self.0 else {
             return Err(Unavailable::new(

@@ -92,10 +92,8 @@ pub use node::Raft;
 pub(crate) use node::start::StartError;
 pub(crate) use recovery::restore::{RecoverError, RecoveryOutcome, Survivor, recover};
 pub use types::proposal::Proposal;
-#[doc(hidden)]
-pub use types::settings::Joining;
 pub(crate) use types::settings::Lookup;
-pub use types::settings::Settings;
+pub use types::settings::{Joining, Settings};
 
 /// Consensus.
 type Consensus = openraft::Raft<types::Types, machine::Machine>;

@@ -30,7 +30,7 @@ use quorate::replication::outcome::{Found, ReadError, ReadOptions, TransactionRe
 use quorate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use quorate::replication::reason::Reason;
 use quorate::replication::status::{ClusterStatus, Condition, ModeStatus};
-use quorate::store::{Change, Transaction, TransactionOp, Value, Version};
+use quorate::store::{Change, Transaction, Value, Version};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
 use quorate::wire::{Faults, PeerMark, PeerPath, Refusal};
@@ -177,22 +177,9 @@ impl ChangingQuorum {
 }
 
 impl LeaderHandle {
-    /// Sends a transaction once. A write of one key that may be sent again goes the way that HTTP takes with it.
+    /// Sends a transaction once.
     async fn carry_out(&self, request: &TransactionRequest) -> Told {
-        let result = self.killed.run_until_cancelled(async {
-            let Transaction { comparisons, then, retry, .. } = &*request.transaction;
-            if let (Some(retry), [], [TransactionOp::Change { key, change }]) =
-                (retry, &**comparisons, &**then)
-            {
-                let (key, change, quorum) = (key.clone(), change.clone(), request.quorum);
-                let write = Write { key, change, quorum, if_version: None, is_traced: false };
-                if let Ok(result) = self.quorum.write_once(write, retry).await {
-                    return result;
-                }
-            }
-            self.quorum.transact(request.clone()).await
-        });
-        let result = result.await;
+        let result = self.killed.run_until_cancelled(self.quorum.transact(request.clone())).await;
         let is_settled = matches!(&result, Some(Ok(written)) if written.quorum >= self.write_quorum.most());
         Told { result, is_settled }
     }
@@ -391,7 +378,7 @@ impl Sim {
     fn start_follower(&self, url: &PeerUrl) {
         let tasks = Tasks::new();
         let env = self.environment(url.as_str(), url, &tasks);
-        self.network.put(url, Quorum::follower(limits(), env));
+        self.network.put(url, Quorum::start_follower(limits(), None, env));
         self.inner.lock().follower_tasks.insert(url.clone(), tasks);
     }
 

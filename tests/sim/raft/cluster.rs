@@ -463,7 +463,7 @@ impl Sim {
         disk::power_on(&place.folder, disk_seed, &disk);
         let mut joining = Joining::default();
         joining.is_replica = self.is_replica(nth);
-        let raft = Raft::start_with(settings, joining, self.plan.workload.memory(), env).await;
+        let raft = Raft::start(settings, joining, self.plan.workload.memory(), env).await;
         let raft = raft.unwrap_or_else(|error| panic!("{} does not start: {error}", place.url()));
         raft.start_contact_probe();
         let member = Member { raft, tasks, disk, overheard: self.overheard.clone() };

@@ -4,7 +4,6 @@
 //! provide `/api/status` and `/api/logs`.
 
 pub(crate) mod log_page;
-mod released;
 pub(crate) mod shared;
 pub(crate) mod start;
 pub(crate) mod status;
@@ -40,12 +39,12 @@ use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_sta
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Unavailable,
-    WriteFailure,
+    Committed, Found, MemberError, MemberInfo, MemberView, Page, ReadError, ReadOptions, Reads, Request,
+    TransactionRequest, Unavailable, Write, WriteError, WriteFailure, Written, released,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::{ClusterView, Role};
+use crate::replication::status::{ClusterStatus, ClusterView, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
@@ -62,8 +61,7 @@ pub struct Raft(pub(super) Arc<MemberShared>);
 
 impl Raft {
     /// Opens the data directory and starts. A node that belongs to no cluster yet then forms one, or joins one.
-    #[doc(hidden)]
-    pub async fn start_with(
+    pub async fn start(
         settings: Settings,
         joining: Joining,
         memory: MemoryConfig,
@@ -94,7 +92,6 @@ impl Raft {
     }
 
     /// Carries out a change, here or at the leader.
-    #[doc(hidden)]
     pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let MemberShared { cluster, writes, .. } = &*self.0;
         let (is_idempotent, is_write) =
@@ -113,6 +110,16 @@ impl Raft {
             cluster.peers.set_current();
         }
         Ok(committed)
+    }
+
+    /// Carries out a write, here or at the leader.
+    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
+        released(self.submit(write.into_request(None)).await)
+    }
+
+    /// Carries out a transaction, here or at the leader.
+    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
+        released(self.submit(request.into_request()).await)
     }
 
     /// The wait for the writes that this member has acknowledged in that part of the store, if it has not applied them.
@@ -247,7 +254,6 @@ impl Raft {
     }
 
     /// The changes that this member has applied, with the values that they replaced.
-    #[doc(hidden)]
     pub fn key_history(&self) -> HistoryView {
         self.0.reader.key_history.view(self.version())
     }
@@ -296,6 +302,11 @@ impl Raft {
             Some(Err(WriteFailure::Refused(unavailable))) => Err(unavailable),
             _ => Ok(()),
         }
+    }
+
+    /// The cluster as this member sees it.
+    pub fn status(&self) -> ClusterStatus {
+        self.cluster_view().released()
     }
 
     /// The cluster as this member sees it.
@@ -359,6 +370,11 @@ impl Raft {
     /// The followers that have acknowledged a traced write so far.
     pub(crate) fn acknowledged_by(&self, version: Version) -> Option<Vec<Acknowledgement>> {
         self.0.cluster.peers.rows.observer().recorder().acknowledged_by(version)
+    }
+
+    /// All members, as this node knows them.
+    pub fn members(&self) -> Vec<MemberInfo> {
+        self.member_views().into_iter().map(MemberView::released).collect()
     }
 
     /// All members, as this node knows them.

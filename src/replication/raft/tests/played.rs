@@ -24,11 +24,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::format::rpc::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use super::super::types::{LogEntry, LogId, Member, StorageId, Vote};
-use super::super::{Disk, Environment, Raft, Settings, SimulatedDisk};
+use super::super::{Disk, Environment, Joining, Raft, Settings, SimulatedDisk};
 use super::panics::NoPanic;
 use super::{At, at, log_id};
 use crate::address::PeerUrl;
-use crate::config::{Limits, MemberConfig, Synchronous};
+use crate::config::{Limits, MemberConfig, MemoryConfig, Synchronous};
 use crate::observe::Observer;
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::{HelloRequest, JoinRequest, Message, RaftHeader};
@@ -330,7 +330,9 @@ impl Play {
             },
             restore: None,
         };
-        let raft = Raft::start(settings, env).await.unwrap_or_else(|error| panic!("{error}"));
+        let raft = Raft::start(settings, Joining::default(), MemoryConfig::UNLIMITED, env)
+            .await
+            .unwrap_or_else(|error| panic!("{error}"));
         // In the very moment of its start it takes the leader of its last vote for alive.
         sleep(WAY).await;
         Play { raft, folder, stage, message, latency_ms, disk, tasks, _no_panic: no_panic }

@@ -26,7 +26,6 @@ pub struct Settings {
 
 /// How a node joins its cluster.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct Joining {
     /// `VOTER=0`
     pub is_replica: bool,

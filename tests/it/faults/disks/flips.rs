@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate::address::PeerUrl;
-use quorate::config::{Limits, MemberConfig, Synchronous};
+use quorate::config::{Limits, MemberConfig, MemoryConfig, Synchronous};
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
 use quorate::replication::outcome::{ReadOptions, Write};
 use quorate::replication::raft::storage::{Opened, open};
-use quorate::replication::raft::{Disk, Environment, Raft, Settings, SimulatedDisk};
+use quorate::replication::raft::{Disk, Environment, Joining, Raft, Settings, SimulatedDisk};
 use quorate::store::Value;
 use quorate::tasks::Tasks;
 use quorate::wire::{Payload, PeerError, PeerPath, PeerResponse, Transport};
@@ -108,7 +108,9 @@ async fn serve(directory: &Path, restore: Option<Restore>, told: &Recording) -> 
     let member =
         MemberConfig { data_dir: directory.into(), synchronous: Synchronous::Off, ..MemberConfig::default() };
     let settings = Settings { node_id: "n0".into(), member, limits: Limits::default(), restore };
-    let raft = Raft::start(settings, env).await.map_err(|error| error.to_string())?;
+    let raft = Raft::start(settings, Joining::default(), MemoryConfig::UNLIMITED, env)
+        .await
+        .map_err(|error| error.to_string())?;
     while raft.read("k0", ReadOptions { is_linearizable: true, ..ReadOptions::default() }).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::mode::Durability;
-use quorate::replication::outcome::{Write, WriteError};
+use quorate::replication::outcome::{Committed, Write, WriteFailure};
 use quorate::replication::quorum::{DiskSettings, PossibleLoss, Quorum};
 use quorate::replication::raft::{Disk, SimulatedDisk};
 use quorate::replication::status::Condition;
@@ -78,7 +78,7 @@ impl Sim {
             self.network.count("starts from a checkpoint");
         }
         let settings = DiskSettings::new(self.directory(url), checkpoint_every_bytes, disk);
-        let follower = Quorum::follower_with_disk(limits(), settings, env).await;
+        let follower = Quorum::open_follower(limits(), settings, None, env).await;
         self.network.put(url, follower.unwrap_or_else(|error| panic!("seed {}: {error}", self.plan.seed)));
     }
 
@@ -174,15 +174,15 @@ impl Sim {
             let (key, change) = (format!("{PREFIX}{number}"), Change::put(Value::from_json_text("0")));
             let write =
                 Write { key: key.as_str().into(), change, quorum: None, if_version: None, is_traced: false };
-            let handle = leader.quorum.with_durability(Some(durability));
-            let version = match leader.killed.run_until_cancelled(handle.write(write)).await {
-                Some(Ok(written)) => {
+            let request = write.into_request(Some(durability));
+            let version = match leader.killed.run_until_cancelled(leader.quorum.submit(request)).await {
+                Some(Ok(Committed { written, .. })) => {
                     if written.quorum >= leader.write_quorum.most() {
                         self.inner.lock().ledger.acknowledged.push((key, written.version));
                     }
                     written.version
                 }
-                Some(Err(WriteError::Unknown { version, .. })) => version,
+                Some(Err(WriteFailure::Unknown { version, .. })) => version,
                 _ => continue,
             };
             assert!(

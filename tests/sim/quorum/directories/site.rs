@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::address::PeerUrl;
-use quorate::config::{LeaderConfig, Limits};
+use quorate::config::{LeaderConfig, Limits, MemoryConfig};
 use quorate::mode::Durability;
 use quorate::observe::Observer;
 use quorate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
@@ -113,7 +113,7 @@ impl Site {
         let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
         let settings = DiskSettings::new(self.folder.path().join(directory.to_string()), 1 << 30, disk);
         disk::power_on(&settings.directory, env.seed, &tasks);
-        self.network.put(url, Quorum::follower_with_disk(limits(), settings, env).await.expect("it opens"));
+        self.network.put(url, Quorum::open_follower(limits(), settings, None, env).await.expect("it opens"));
         assert!(self.running.insert(url.clone(), (directory, tasks)).is_none(), "{url} runs twice");
     }
 
@@ -150,7 +150,7 @@ impl Site {
         };
         let settings = LeaderSettings { leader, limits: limits(), restore: None };
         Leader {
-            quorum: Quorum::leader_with(settings, Durability::Disk, env),
+            quorum: Quorum::start_leader(settings, Durability::Disk, MemoryConfig::UNLIMITED, None, env),
             followers,
             write_quorum,
             tasks,
