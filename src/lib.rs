@@ -25,8 +25,8 @@
 //!
 //! `tests/architecture/layers.rs` holds the code to this drawing.
 //!
-//! An item is `pub(crate)` unless users need it, so that the compiler sees what is dead. What only tests and tools need is
-//! `#[doc(hidden)]`.
+//! This crate is the program, and no library. An item is `pub` only if tests or tools need it, so that the compiler
+//! sees what is dead.
 
 pub mod address;
 #[cfg(feature = "bench")]

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::CliError;
 use super::output::remark;
 use super::remote::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
-use crate::wire::HttpResponse;
+use crate::wire::Response;
 
 /// A request is retried for this many times `--timeout`, so that it outlasts a node that hangs and an election.
 const TIMEOUTS_MAX: u32 = 3;
@@ -51,7 +51,7 @@ impl Session {
     }
 
     /// Sends a request that is safe to repeat until a node has done or rejected it. The response may be an error.
-    pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<HttpResponse, CliError> {
+    pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<Response, CliError> {
         let deadline = Instant::now() + self.timeout * TIMEOUTS_MAX;
         Ok(self.client.exchange(deadline, || request.clone()).await?.1.into())
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use quorate_client::raw::{Attempts, Failure, Fence, Nodes, Response};
+use quorate_client::raw::{Attempts, Fence, Nodes, Response};
 pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
 use quorate_client::{Cause, Error, Hint};
 use serde::de::DeserializeOwned;
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::CliError;
 use super::output::{print, printable, remark, shell_word};
 use crate::config::{env_value, parse_duration};
-use crate::wire::{Credentials, HttpClient, HttpResponse, RequestError};
+use crate::wire::{Credentials, HttpClient};
 pub(super) use identity::Identity;
 
 /// `--timeout` if it is not given.
@@ -186,22 +186,22 @@ impl Target {
     }
 
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
-    pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, HttpResponse), CliError> {
+    pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, Response), CliError> {
         let (url, answer) = self.nodes()?.send(request).await?;
-        Ok((url, answer.into()))
+        Ok((url, answer))
     }
 
     /// Sends a request that only the leader can answer; goes on to the leader that another node names, and says so.
     pub(super) async fn send_to_leader(
         &self,
         request: &NodeRequest<'_>,
-    ) -> Result<(BaseUrl, HttpResponse), CliError> {
+    ) -> Result<(BaseUrl, Response), CliError> {
         let (url, answer) = self.nodes()?.send_to_leader(request, &mut Attempts::default()).await?;
-        Ok((url, answer.into()))
+        Ok((url, answer))
     }
 
     /// Reads from the first node that answers.
-    pub(super) async fn get(&self, path: &str, query: QueryParams) -> Result<HttpResponse, CliError> {
+    pub(super) async fn get(&self, path: &str, query: QueryParams) -> Result<Response, CliError> {
         Ok(self.send(&NodeRequest::Get { path, query }).await?.1)
     }
 
@@ -209,11 +209,11 @@ impl Target {
     /// answer is printed in both cases.
     pub(super) fn finish(
         &self,
-        answer: &HttpResponse,
+        answer: &Response,
         effect: Effect,
-        show: impl FnOnce(&HttpResponse) -> Result<String, serde_json::Error>,
+        show: impl FnOnce(&Response) -> Result<String, serde_json::Error>,
     ) -> Result<(), CliError> {
-        let failure = (!is_success(answer)).then(|| refused(answer, effect));
+        let failure = (!answer.is_success()).then(|| refused(answer, effect));
         let text = match failure {
             Some(failure) if self.json => {
                 print(&as_line(answer))?;
@@ -236,64 +236,30 @@ pub(super) async fn ask(
     client: &HttpClient,
     url: &BaseUrl,
     request: &NodeRequest<'_>,
-) -> Result<HttpResponse, CliError> {
-    Ok(request.send(&client.transport, url).await?.into())
-}
-
-fn raw(answer: &HttpResponse) -> Response {
-    Response::new(answer.status, answer.body.clone())
-}
-
-/// Returns true if the answer has a status of success.
-pub(super) fn is_success(answer: &HttpResponse) -> bool {
-    (200..300).contains(&answer.status)
+) -> Result<Response, CliError> {
+    Ok(request.send(&client.transport, url).await?)
 }
 
 /// The answer's body as a line.
-pub(super) fn as_line(answer: &HttpResponse) -> String {
+pub(super) fn as_line(answer: &Response) -> String {
     format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end())
 }
 
-/// Passes on a node's own response, and makes an error of any other.
-pub(super) fn check_origin(
-    url: &BaseUrl,
-    answer: HttpResponse,
-    effect: Effect,
-) -> Result<HttpResponse, CliError> {
-    raw(&answer).check_origin(url, effect)?;
-    Ok(answer)
-}
-
 /// The fields of a success, or the error that another response means.
-pub(super) fn parse<T: DeserializeOwned>(answer: &HttpResponse, effect: Effect) -> Result<T, CliError> {
-    Ok(raw(answer).parse(effect)?)
-}
-
-/// The code of the error in an answer; empty if it has none.
-pub(super) fn error_code(answer: &HttpResponse) -> String {
-    raw(answer).code()
+pub(super) fn parse<T: DeserializeOwned>(answer: &Response, effect: Effect) -> Result<T, CliError> {
+    Ok(answer.parse(effect)?)
 }
 
 /// The error for an answer that is no success, in the node's own words.
-pub(super) fn refused(answer: &HttpResponse, effect: Effect) -> CliError {
-    raw(answer).error(effect).into()
-}
-
-/// The error for a node that has not answered.
-pub(super) fn not_answered(url: &BaseUrl, error: &RequestError, effect: Effect) -> CliError {
-    let failure = match error.clone() {
-        RequestError::NotSent(reason) => Failure::NotSent(reason),
-        RequestError::NoResponse(reason) => Failure::NoResponse(reason),
-    };
-    failure.error(url, effect).into()
+pub(super) fn refused(answer: &Response, effect: Effect) -> CliError {
+    answer.error(effect).into()
 }
 
 /// A successful answer that is not one of the contract.
-pub(super) fn not_understood(answer: &HttpResponse, error: &serde_json::Error, effect: Effect) -> CliError {
-    raw(answer).not_understood(error, effect).into()
+pub(super) fn not_understood(answer: &Response, error: &serde_json::Error, effect: Effect) -> CliError {
+    answer.not_understood(error, effect).into()
 }
 
-#[doc(hidden)]
 impl From<Error> for CliError {
     fn from(error: Error) -> CliError {
         let Error::Rejected(rejection) = &error else {
@@ -328,8 +294,8 @@ impl From<Error> for CliError {
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &str) -> HttpResponse {
-        HttpResponse { status, body: body.to_owned().into() }
+    fn answer(status: u16, body: &str) -> Response {
+        Response::new(status, body.to_owned().into())
     }
 
     #[test]

@@ -84,7 +84,6 @@ impl KeyHistory {
 }
 
 /// The changes of a history that can no longer vanish.
-#[doc(hidden)]
 pub struct HistoryView {
     history: KeyHistory,
     /// It shows no change above this version.
@@ -92,7 +91,6 @@ pub struct HistoryView {
 }
 
 /// A part of a history.
-#[doc(hidden)]
 pub struct HistorySlice {
     /// Newest first.
     pub changes: Vec<KeyChange>,

@@ -16,7 +16,6 @@ pub(crate) mod flow;
 pub(crate) mod hash_check;
 pub mod history;
 pub(crate) mod intents;
-#[doc(hidden)]
 pub mod key_history;
 pub(crate) mod measure;
 pub mod outcome;
@@ -50,7 +49,6 @@ use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use status::{ClusterView, Condition, Role, Timing};
 use storage::StorageStatus;
-#[doc(hidden)]
 pub use storage::fsync::{DiskEvent, observe_disks};
 use watch::WatchPlace;
 
@@ -231,8 +229,8 @@ impl Replication {
     /// The cluster as this node sees it.
     pub(crate) fn status(&self) -> ClusterView {
         let mut status = match self {
-            Replication::Quorum(quorum) => quorum.cluster_view(),
-            Replication::Raft(raft) => raft.cluster_view(),
+            Replication::Quorum(quorum) => quorum.status(),
+            Replication::Raft(raft) => raft.status(),
         };
         if let Some(conflict) = self.versions().conflict() {
             if status.condition == Condition::Healthy {
@@ -444,7 +442,7 @@ impl Replication {
     pub(crate) fn members(&self) -> Result<Vec<MemberView>, Unavailable> {
         match self {
             Replication::Quorum(_) => Err(fixed()),
-            Replication::Raft(raft) => Ok(raft.member_views()),
+            Replication::Raft(raft) => Ok(raft.members()),
         }
     }
 

@@ -1,8 +1,5 @@
 //! Requests and their outcomes, in both modes. "Certainly not stored" and "possibly stored" are different types.
 
-mod released;
-
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +10,6 @@ use crate::store::consul::{Op, Report};
 use crate::store::{
     Action, Change, Entry, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
-pub(crate) use released::released;
-pub use released::{MemberInfo, TransactionRequest, WriteError};
 
 /// A write or delete, as a client asked for it.
 #[derive(Clone, Debug)]
@@ -71,8 +66,8 @@ impl<'a> From<&'a Op> for Reads<'a> {
 
 /// A change, already checked against the limits, and how its client wants it carried out.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Request {
+    /// What is to be done.
     pub action: Action,
     /// See [`Write::quorum`].
     pub quorum: Option<u64>,
@@ -104,8 +99,8 @@ impl Write {
 
 /// A request that its quorum holds.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Committed {
+    /// Its version, and who holds it.
     pub written: Written,
     /// On operations of Consul's API. It is not replicated, so a raft member that had to send them again may not get it.
     pub report: Option<Box<Report>>,
@@ -122,7 +117,6 @@ impl WriteFailure {
     }
 }
 
-#[doc(hidden)]
 impl From<TransactionError> for WriteFailure {
     fn from(error: TransactionError) -> WriteFailure {
         match error {
@@ -132,47 +126,66 @@ impl From<TransactionError> for WriteFailure {
     }
 }
 
-/// Why a write was not answered with success. The variants are those of [`WriteError`], unless they say otherwise.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
+/// Why a write was not answered with success. Only [`WriteFailure::Unknown`], [`WriteFailure::TooFew`] and
+/// [`WriteFailure::Undecided`] may have been stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteFailure {
+    /// The request cannot be fulfilled by this cluster as it is configured. Not stored.
+    #[error("{0}")]
     Invalid(String),
+    /// This node does not take writes. Not stored.
+    #[error("this node is a follower; writes go to the leader")]
     NotLeader {
+        /// The leader's URL, if this node has heard from one.
         leader: Option<String>,
     },
+    /// `if_version` does not hold: the key is at `version` (0: it does not exist). Not stored.
+    #[error("the key is at version {version}")]
     VersionMismatch {
+        /// The key's version.
         version: Version,
     },
+    /// A delete of a key that does not exist. Not stored.
+    #[error("there is no such key")]
     KeyNotFound,
+    /// Another request had the same `Idempotency-Key`. Not stored.
+    #[error("{}", TransactionError::RetryKeyReused)]
     RetryKeyReused,
+    /// Refused before anything was stored anywhere.
+    #[error("{0}")]
     Refused(Unavailable),
     /// It would grow the store beyond `MAX_STORE_BYTES`. Not stored, nor was any earlier attempt of it.
+    #[error("the store is full: {0}")]
     StoreFull(String),
+    /// Stored on the leader, and on `acks` followers in time: whether it stays is not known.
+    #[error("stored on the leader and {acks} of {quorum} followers in time")]
     Unknown {
+        /// The version it was given.
         version: Version,
+        /// Followers that have it.
         acks: usize,
+        /// The number of followers that was required.
         quorum: usize,
     },
+    /// Raft mode: committed, and so it stays; but in time only `acks` followers were known to have it on disk, and a quorum
+    /// above the majority was asked for.
+    #[error("committed, and on the disks of {acks} of {quorum} followers in time")]
     TooFew {
+        /// The version it was given.
         version: Version,
+        /// Followers that have it.
         acks: usize,
+        /// The number of followers that was required.
         quorum: usize,
     },
+    /// It is not known here whether it, or an earlier attempt of the same request, was or will be committed.
+    #[error("it is not known whether the write was committed: {message}")]
     Undecided {
+        /// The cause.
         message: String,
     },
 }
 
-impl fmt::Display for WriteFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            WriteFailure::StoreFull(details) => write!(f, "the store is full: {details}"),
-            other => other.clone().released().fmt(f),
-        }
-    }
-}
-
-#[doc(hidden)]
 impl From<Unavailable> for WriteFailure {
     fn from(unavailable: Unavailable) -> WriteFailure {
         WriteFailure::Refused(unavailable)
@@ -299,14 +312,20 @@ pub struct Page {
     pub entries: Vec<Entry>,
 }
 
-/// A member of a raft cluster, as a node knows it: a [`MemberInfo`], and whether it is a read replica.
+/// A member of a raft cluster, as a node knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MemberView {
+pub struct MemberView {
+    /// Names its folder of data.
     pub storage_id: u64,
+    /// Its name.
     pub node_id: String,
+    /// Its address.
     pub url: String,
+    /// It votes; else it is a learner.
     pub is_voter: bool,
+    /// It leads.
     pub is_leader: bool,
+    /// It runs with `VOTER=0`.
     pub is_replica: bool,
 }
 

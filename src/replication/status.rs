@@ -3,7 +3,6 @@
 
 pub(crate) mod advice;
 pub(crate) mod diagnosis;
-mod released;
 pub(crate) mod verdict;
 
 use std::fmt;
@@ -11,22 +10,31 @@ use std::time::Duration;
 
 use crate::store::Version;
 use crate::wire::Epoch;
-pub use released::{ClusterStatus, NodeStatus};
 
-/// A cluster as one of its nodes sees it. [`ClusterStatus`] explains the fields.
+/// A cluster as one of its nodes sees it.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterView {
+pub struct ClusterView {
+    /// The condition of this node.
     pub condition: Condition,
+    /// What is wrong, in a sentence. `None` if nothing is.
     pub message: Option<String>,
+    /// The role of this node.
     pub role: Role,
+    /// Leader: the last version assigned. Follower: every version up to this one is held.
     pub version: Version,
+    /// The leader's URL, if one is known.
     pub leader: Option<String>,
+    /// Milliseconds since the leader was heard from, on a node that does not lead.
     pub last_contact_ms: Option<u64>,
+    /// Followers that must hold a write before it is acknowledged. `None` if this node does not know, or if there are not
+    /// that many.
     pub write_quorum: Option<usize>,
+    /// Every node that this one knows of, itself included.
     pub nodes: Vec<NodeView>,
+    /// The part that only this mode has.
     pub mode: ModeStatus,
     /// What a starting leader of quorum mode waits for.
-    pub waits_for: Option<Obstacle>,
+    pub(crate) waits_for: Option<Obstacle>,
 }
 
 /// What keeps a node from serving, and the way out.
@@ -69,7 +77,7 @@ impl ClusterView {
     }
 
     /// The nodes that this one leads; none if it does not lead.
-    pub(crate) fn followers(&self) -> impl Iterator<Item = &NodeView> {
+    pub fn followers(&self) -> impl Iterator<Item = &NodeView> {
         let leads = self.role == Role::Leader;
         self.nodes.iter().filter(move |node| leads && node.role != Role::Leader)
     }
@@ -139,17 +147,27 @@ pub struct MemberStatus {
     pub commit_p99_us: Option<f64>,
 }
 
-/// A node as the one that was asked sees it. [`NodeStatus`] explains the fields.
+/// A node as the one that was asked sees it. What that one cannot know is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeView {
+pub struct NodeView {
+    /// Its name, once it has answered.
     pub node_id: Option<String>,
+    /// Its address.
     pub url: String,
+    /// Its role.
     pub role: Role,
+    /// Its state.
     pub state: NodeState,
+    /// Quorum mode: it holds every version up to this one. Raft mode: its log is known to agree with the leader's, on its
+    /// disk, up to this index.
     pub position: Option<u64>,
+    /// The distance to the leader, in versions or in entries of the log. A leader knows it of every node.
     pub lag: Option<u64>,
+    /// Heartbeats missed in a row; `None` if it has not answered this leader yet.
     pub missed_heartbeats: Option<u32>,
+    /// Milliseconds since it was heard from.
     pub last_contact_ms: Option<u64>,
+    /// Why it is not used, if so.
     pub problem: Option<String>,
     /// It runs with `VOTER=0`.
     pub is_replica: bool,

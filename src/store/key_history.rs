@@ -21,7 +21,6 @@ const SLOT_BYTES: usize = size_of::<KeyChange>() + 8;
 
 /// A key before or after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum KeyState {
     Absent,
     /// A lease or a session holds it.
@@ -48,7 +47,6 @@ impl KeyState {
 
 /// A change that the history keeps. At least one of its two states has a value.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct KeyChange {
     pub key: Key,
     pub version: Version,

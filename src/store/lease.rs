@@ -50,7 +50,6 @@ impl LeaseId {
     }
 
     /// The key that is there while the lease is.
-    #[doc(hidden)]
     pub fn key(self) -> Key {
         format!("{LEASE_PREFIX}{self}").into()
     }
@@ -80,7 +79,6 @@ impl LeaseId {
     }
 
     /// Ends the lease, and deletes its keys. The version of its result is 0 if it had ended before.
-    #[doc(hidden)]
     pub fn revocation(self) -> Transaction {
         let end = TransactionOp::Change { key: self.key(), change: Change::DELETE };
         Transaction { then: vec![end], ..Transaction::default() }

@@ -29,7 +29,6 @@ mod ages;
 pub(crate) mod backup;
 mod checksum;
 mod collections;
-#[doc(hidden)]
 pub mod consul;
 mod entry;
 mod expiry;
@@ -72,28 +71,24 @@ pub(crate) use idempotency::key::RETRY_FLOOR;
 pub use idempotency::key::RetryKey;
 pub(crate) use idempotency::record::{Companion, RETRY_PREFIX};
 use idempotency::table::Requests;
-#[doc(hidden)]
 pub use key_history::{KeyChange, KeyState};
 pub(crate) use key_history::{Replacement, UndoLog};
 pub use lease::LeaseId;
 pub(crate) use lease::{LEASE_PREFIX, Tied, lease_of};
 use pages::Scanned;
 use reserved::{RecordKind, record_of};
-pub(crate) use reserved::{Ties, is_internal_name, is_legacy_name, is_reserved, is_shown, shows_records};
+pub(crate) use reserved::{Ties, is_internal_name, is_reserved, is_shown, shows_records};
 pub(crate) use state_hash::HashProgress;
 use state_hash::Hashing;
 pub(crate) use txn::Decided;
-#[doc(hidden)]
 pub use txn::action::Action;
 pub(crate) use txn::action::Operation;
 pub(crate) use txn::bytes::value_or_bytes;
 pub(crate) use txn::draft::{Draft, GroupLimits};
 pub(crate) use txn::json_equality::Skips;
-#[doc(hidden)]
 pub use txn::kept::KeptKeys;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};
 pub use txn::outcome::{TransactionError, TransactionOutcome, TransactionResult};
-#[doc(hidden)]
 pub use txn::resolution::Intent;
 pub use txn::{Comparison, Expected, Transaction, TransactionOp};
 pub(crate) use view::{PointInTimeView, ViewBudget, ViewError};

@@ -23,7 +23,7 @@ pub(crate) fn is_internal_name(key: &str) -> bool {
 }
 
 /// Returns true if a request that compares, reads or deletes this key can only mean a legacy key. Nodes send such requests for leases and ties.
-pub(crate) fn is_legacy_name(key: &str) -> bool {
+pub(super) fn is_legacy_name(key: &str) -> bool {
     is_reserved(key) && record_of(&Entry { key: key.into(), version: 0, change: Change::DELETE }).is_none()
 }
 

@@ -1,4 +1,4 @@
-//! Credentials and name resolution for every HTTP client of this program, and the released [`HttpClient`] on top of `quorate_client`.
+//! Credentials and name resolution for every HTTP client of this program, and the [`HttpClient`] of the commands on top of `quorate_client`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -94,49 +94,6 @@ fn bearer(token: &str) -> Result<HeaderValue, String> {
     Ok(value)
 }
 
-/// An answer to a command's request, whatever its status.
-#[derive(Debug, Clone)]
-pub struct HttpResponse {
-    /// The HTTP status.
-    pub status: u16,
-    /// The body.
-    pub body: Bytes,
-}
-
-#[doc(hidden)]
-impl From<Response> for HttpResponse {
-    fn from(Response { status, body, .. }: Response) -> HttpResponse {
-        HttpResponse { status, body }
-    }
-}
-
-/// Why a request has no answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RequestError {
-    /// No connection was made: the request was not sent.
-    #[error("{0}")]
-    NotSent(String),
-    /// A connection was made, and no complete answer came: the request may have been carried out.
-    #[error("{0}")]
-    NoResponse(String),
-}
-
-#[doc(hidden)]
-impl From<Failure> for RequestError {
-    fn from(failure: Failure) -> RequestError {
-        match failure {
-            Failure::NotSent(reason) => RequestError::NotSent(reason),
-            Failure::NoResponse(reason) => RequestError::NoResponse(reason),
-        }
-    }
-}
-
-impl From<RequestError> for String {
-    fn from(error: RequestError) -> String {
-        error.to_string()
-    }
-}
-
 /// The HTTP client of the commands, which talks to nodes as any client would.
 #[derive(Clone)]
 pub struct HttpClient {
@@ -165,18 +122,13 @@ impl HttpClient {
     }
 
     /// `GET url`, with query parameters, which are escaped here.
-    pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<HttpResponse, RequestError> {
-        Ok(self.transport.get(url, query).await?.into())
+    pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<Response, Failure> {
+        self.transport.get(url, query).await
     }
 
     /// `POST url` with a JSON body.
-    pub async fn post(
-        &self,
-        url: &str,
-        query: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<HttpResponse, RequestError> {
-        Ok(self.transport.post(url, query, body, None).await?.into())
+    pub async fn post(&self, url: &str, query: &[(&str, &str)], body: Bytes) -> Result<Response, Failure> {
+        self.transport.post(url, query, body, None).await
     }
 }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::raw::{Token, is_unsent, with_query};
+use quorate_client::raw::{self, Failure, Token, is_unsent, with_query};
 use reqwest::{Client, RequestBuilder, Response};
 
-use super::client::{CONNECT_TIMEOUT, Credentials, HttpResponse, RequestError, builder, chain};
+use super::client::{CONNECT_TIMEOUT, Credentials, builder, chain};
 
 /// The time for which an unused connection is kept. It takes one of the other node's `MAX_CONNECTIONS`.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(15);
@@ -19,17 +19,17 @@ pub(crate) enum Downloaded {
     /// 200: the rest is to be read.
     Begun(Download),
     /// Anything else, whole.
-    Refused(HttpResponse),
+    Refused(raw::Response),
 }
 
 impl Downloaded {
-    pub(super) async fn of(response: Response) -> Result<Downloaded, RequestError> {
+    pub(super) async fn of(response: Response) -> Result<Downloaded, Failure> {
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(Downloaded::Begun(Download(response)));
         }
-        let body = response.bytes().await.map_err(|error| RequestError::NoResponse(chain(&error)))?;
-        Ok(Downloaded::Refused(HttpResponse { status, body }))
+        let body = response.bytes().await.map_err(|error| Failure::NoResponse(chain(&error)))?;
+        Ok(Downloaded::Refused(raw::Response::new(status, body)))
     }
 }
 
@@ -41,7 +41,7 @@ impl Download {
         query: &[(&str, &str)],
         credentials: &Credentials,
         idle_timeout: Duration,
-    ) -> Result<Downloaded, RequestError> {
+    ) -> Result<Downloaded, Failure> {
         let url = with_query(&credentials.url(url), query)?;
         Downloaded::of(send(credentials, client(credentials, idle_timeout)?.get(url)).await?).await
     }
@@ -57,20 +57,17 @@ impl Download {
     }
 }
 
-pub(super) fn client(credentials: &Credentials, idle_timeout: Duration) -> Result<Client, RequestError> {
+pub(super) fn client(credentials: &Credentials, idle_timeout: Duration) -> Result<Client, Failure> {
     let client = builder(credentials).and_then(|builder| {
         let builder = builder.connect_timeout(CONNECT_TIMEOUT).read_timeout(idle_timeout);
         builder.pool_idle_timeout(UNUSED_TIME_MAX).build().map_err(|error| error.to_string())
     });
-    client.map_err(RequestError::NotSent)
+    client.map_err(Failure::NotSent)
 }
 
-pub(super) async fn send(
-    credentials: &Credentials,
-    request: RequestBuilder,
-) -> Result<Response, RequestError> {
+pub(super) async fn send(credentials: &Credentials, request: RequestBuilder) -> Result<Response, Failure> {
     Token::send(credentials.token.as_ref(), request).await.map_err(|error| match is_unsent(&error) {
-        true => RequestError::NotSent(chain(&error)),
-        false => RequestError::NoResponse(chain(&error)),
+        true => Failure::NotSent(chain(&error)),
+        false => Failure::NoResponse(chain(&error)),
     })
 }

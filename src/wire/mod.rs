@@ -47,10 +47,9 @@ pub(crate) use crate::address::PeerUrl;
 use crate::mode::Mode;
 pub(crate) use crate::security::{ClientTls, Source};
 pub(crate) use client::Credentials;
-pub use client::{HttpClient, HttpResponse, HttpResponse as Answer, RequestError};
+pub use client::HttpClient;
 pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
 pub(crate) use compatibility::protocol::{BUILD_HEADER, Build};
-#[doc(hidden)]
 pub use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};
@@ -67,6 +66,7 @@ pub(crate) use messages::trace::TRACEPARENT;
 pub use messages::trace::TraceContext;
 pub(crate) use peers::{HttpTransport, TransportSettings};
 pub(crate) use quorate_client::raw::Token;
+pub use quorate_client::raw::{Failure, Response};
 pub(crate) use relay::{CHECK_HEADER, CLUSTER_ID, NODE_HEADER, RELAYED, Relay, SENDER_HEADER};
 pub(crate) use transport::faults::FaultyTransport;
 pub use transport::faults::{Cut, Fault, Faults};
@@ -194,7 +194,6 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<PeerResponse, PeerError>>;
 
     /// What this transport learns about the versions of its peers. By default it learns nothing, and no peer is rejected.
-    #[doc(hidden)]
     fn versions(&self) -> Versions {
         Versions::new(Mode::Quorum)
     }

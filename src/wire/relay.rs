@@ -17,7 +17,8 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Method, Request, RequestBuilder, Response, StatusCode};
 use tokio::time::Instant;
 
-use super::client::{CONNECT_TIMEOUT, Credentials, RequestError};
+use super::Failure;
+use super::client::{CONNECT_TIMEOUT, Credentials};
 use super::download::{self, Download, Downloaded};
 use super::messages::trace::{TRACEPARENT, TraceContext};
 use crate::net::Resolver;
@@ -71,7 +72,7 @@ impl Relay {
         (node, target): (&str, &str),
         asked: &HeaderMap,
         idle_timeout: Duration,
-    ) -> Result<Downloaded, RequestError> {
+    ) -> Result<Downloaded, Failure> {
         let passed = asked.iter().filter(|(name, _)| *name == AUTHORIZATION || *name == SENDER_HEADER);
         let mut headers = HeaderMap::from_iter(passed.map(|(name, value)| (name.clone(), value.clone())));
         headers.insert(RELAYED, HeaderValue::from_static("1"));
@@ -87,7 +88,7 @@ impl Relay {
         headers: HeaderMap,
         body: Bytes,
         idle_timeout: Duration,
-    ) -> Result<(StatusCode, HeaderMap, Download), RequestError> {
+    ) -> Result<(StatusCode, HeaderMap, Download), Failure> {
         let mut response = self.send(method, to, headers, body, idle_timeout).await?;
         Ok((response.status(), std::mem::take(response.headers_mut()), Download(response)))
     }
@@ -104,7 +105,7 @@ impl Relay {
         mut headers: HeaderMap,
         body: Bytes,
         idle_timeout: Duration,
-    ) -> Result<Response, RequestError> {
+    ) -> Result<Response, Failure> {
         let proof = self.security.cluster_token().and_then(|token| token.try_into().ok());
         let mut proof = proof.unwrap_or(HeaderValue::from_static("-"));
         proof.set_sensitive(true);
@@ -127,7 +128,7 @@ impl Relay {
             };
             let begun = Instant::now();
             match attempt().await {
-                Err(RequestError::NoResponse(_)) if method.is_safe() && begun.elapsed() < idle_timeout => {
+                Err(Failure::NoResponse(_)) if method.is_safe() && begun.elapsed() < idle_timeout => {
                     attempt().await
                 }
                 sent => sent,
@@ -135,7 +136,7 @@ impl Relay {
         };
         let is_tls = self.security.tries_tls(node);
         match send(is_tls).await {
-            Err(RequestError::NotSent(cause)) if is_tls && !self.security.requires_peer_tls() => {
+            Err(Failure::NotSent(cause)) if is_tls && !self.security.requires_peer_tls() => {
                 // Only a node that responds is known to lack TLS.
                 send(false).await.inspect(|_| _ = self.security.fall_back(node, &cause))
             }
@@ -148,20 +149,20 @@ impl Relay {
         node: &str,
         request: Request,
         idle_timeout: Duration,
-    ) -> Result<Response, RequestError> {
+    ) -> Result<Response, Failure> {
         let moves = request.url().domain().map_or(0, |name| Resolver::system().moves(name));
         let generation = moves + self.security.peer_generation();
         let key = PoolKey { node: node.to_owned(), idle_timeout, generation };
         let request = RequestBuilder::from_parts(self.pool(&key)?, request);
         let sent = download::send(&Credentials::default(), request).await;
-        if matches!(sent, Err(RequestError::NoResponse(_))) {
+        if matches!(sent, Err(Failure::NoResponse(_))) {
             // If its machine has restarted, each of the other connections would cost a write too.
             self.pools.lock().retain(|key, _| key.node != node);
         }
         sent
     }
 
-    fn pool(&self, key: &PoolKey) -> Result<Client, RequestError> {
+    fn pool(&self, key: &PoolKey) -> Result<Client, Failure> {
         let mut pools = self.pools.lock();
         if let Some(pool) = pools.get(key) {
             return Ok(pool.clone());
@@ -211,10 +212,10 @@ mod tests {
         };
         let sent = async {
             send(Method::PUT, "/1").await.unwrap();
-            assert!(matches!(send(Method::PUT, "/2").await, Err(RequestError::NoResponse(_))));
+            assert!(matches!(send(Method::PUT, "/2").await, Err(Failure::NoResponse(_))));
             send(Method::PUT, "/3").await.unwrap();
             send(Method::GET, "/4").await.unwrap();
-            assert!(matches!(send(Method::DELETE, "/5").await, Err(RequestError::NoResponse(_))));
+            assert!(matches!(send(Method::DELETE, "/5").await, Err(Failure::NoResponse(_))));
         };
         tokio::join!(played, sent);
     }

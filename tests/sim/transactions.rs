@@ -7,14 +7,34 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate::replication::outcome::{TransactionRequest, WriteError, Written};
+use quorate::replication::outcome::{Committed, Request, WriteFailure, Written};
 use quorate::store::{
-    Change, Comparison, Expected, Key, RetryKey, Transaction, TransactionOp, TransactionOutcome, Ttl, Value,
-    Version,
+    Action, Change, Comparison, Expected, Key, RetryKey, Transaction, TransactionOp, TransactionOutcome, Ttl,
+    Value, Version,
 };
 
 use crate::json_text;
 use crate::network::{Addressee, Network};
+
+/// A transaction, as a client asks for it.
+#[derive(Clone, Debug)]
+pub struct TransactionRequest {
+    pub transaction: Arc<Transaction>,
+    /// `None` means `WRITE_QUORUM`.
+    pub quorum: Option<u64>,
+}
+
+impl TransactionRequest {
+    /// Sends it once, to the `submit` of a node.
+    pub async fn send<Done: Future<Output = Result<Committed, WriteFailure>>>(
+        &self,
+        submit: impl FnOnce(Request) -> Done,
+    ) -> Result<Written, WriteFailure> {
+        let request =
+            Request { quorum: self.quorum, ..Request::new(Action::Transaction(self.transaction.clone())) };
+        Ok(submit(request).await?.written)
+    }
+}
 
 /// A change that a transaction makes.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +97,7 @@ impl SentTransaction {
 #[derive(Debug)]
 pub struct Told {
     /// Nothing, if the node died first.
-    pub result: Option<Result<Written, WriteError>>,
+    pub result: Option<Result<Written, WriteFailure>>,
     /// It was carried out, and that can no longer be lost.
     pub is_settled: bool,
 }
@@ -98,8 +118,12 @@ impl Told {
             assert_eq!(told(&one), told(&other), "one request was done twice");
             network.count("requests of two clients done once");
         }
-        let is_refused =
-            |told: &Told| matches!(told.result, Some(Err(WriteError::Refused(_) | WriteError::Invalid(_))));
+        let is_refused = |told: &Told| {
+            matches!(
+                told.result,
+                Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_) | WriteFailure::Invalid(_)))
+            )
+        };
         match (self.is_settled, other.is_settled) {
             (true, _) => self,
             (_, true) => other,

@@ -16,10 +16,10 @@ use tempfile::NamedTempFile;
 use self::destination::{Destination, Output};
 use crate::cli::output::{print, remark};
 use crate::cli::process::owner;
-use crate::cli::remote::{BaseUrl, Effect, Target, check_origin, not_answered, refused};
+use crate::cli::remote::{BaseUrl, Effect, Target, refused};
 use crate::cli::{CliError, source};
 use crate::store::backup::{Summary, Verified, verify_stream};
-use crate::wire::{Credentials, Download, Downloaded, HttpResponse};
+use crate::wire::{Credentials, Download, Downloaded, Response};
 
 /// The time for which a node may be silent, unless --timeout says otherwise.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -133,8 +133,8 @@ async fn begin(
 ) -> Result<Download, CliError> {
     let get = async |target: &str| {
         let started = Download::start(&format!("{url}{target}"), &[], credentials, idle_timeout).await;
-        match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
-            Downloaded::Refused(answer) => check_origin(url, answer, Effect::Read).map(Downloaded::Refused),
+        match started.map_err(|error| error.error(url, Effect::Read))? {
+            Downloaded::Refused(answer) => Ok::<_, CliError>(Downloaded::Refused(answer.check_origin(url, Effect::Read)?)),
             begun @ Downloaded::Begun(_) => Ok(begun),
         }
     };
@@ -163,7 +163,7 @@ async fn begin(
     }
 }
 
-fn has_gaps(answer: &HttpResponse) -> bool {
+fn has_gaps(answer: &Response) -> bool {
     serde_json::from_slice::<serde_json::Value>(&answer.body)
         .is_ok_and(|body| body["reason"] == "not_caught_up")
 }

@@ -12,7 +12,7 @@ use crate::cli::bulk::{Session, warn_of_open_prefix};
 use crate::cli::formats::{self, ExportWriter, Extent};
 use crate::cli::logging::flush_plain_lines;
 use crate::cli::output::{print, remark};
-use crate::cli::remote::{Effect, TIMEOUT_DEFAULT, Target, check_origin, not_answered, refused};
+use crate::cli::remote::{Effect, TIMEOUT_DEFAULT, Target, refused};
 use crate::cli::scratch::Scratch;
 use crate::wire::{Download, Downloaded};
 
@@ -119,10 +119,10 @@ async fn start_listing(session: &Session, prefix: &str, target: &Target) -> Resu
     let query = [("prefix", prefix), ("min_version", &version), ("expiry", "true")];
     let idle_timeout = target.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let started = Download::start(&format!("{url}/data"), &query, &target.credentials()?, idle_timeout).await;
-    match started.map_err(|error| not_answered(url, &error, Effect::Read))? {
+    match started.map_err(|error| error.error(url, Effect::Read))? {
         Downloaded::Begun(download) => Ok(download),
         Downloaded::Refused(response) => {
-            Err(refused(&check_origin(url, response, Effect::Read)?, Effect::Read))
+            Err(refused(&response.check_origin(url, Effect::Read)?, Effect::Read))
         }
     }
 }

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::CliError;
 use crate::cli::output::remark;
-use crate::cli::remote::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, is_success, parse_timeout, refused};
-use crate::wire::HttpResponse;
+use crate::cli::remote::{Effect, QueryParams, TIMEOUT_DEFAULT, Target, parse_timeout, refused};
+use crate::wire::Response;
 
 /// The pause between the attempts of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -79,9 +79,9 @@ pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
     })
 }
 
-fn failure(outcome: &Result<HttpResponse, CliError>) -> Option<CliError> {
+fn failure(outcome: &Result<Response, CliError>) -> Option<CliError> {
     match outcome {
-        Ok(response) => (!is_success(response)).then(|| refused(response, Effect::Read)),
+        Ok(response) => (!response.is_success()).then(|| refused(response, Effect::Read)),
         Err(error) => Some(error.clone()),
     }
 }

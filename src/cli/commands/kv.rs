@@ -18,14 +18,12 @@ use serde_json::value::RawValue;
 
 use self::ls::raw_key;
 use crate::cli::output::{emit, emit_bytes, remark, shell_word, shown_json, shown_key};
-use crate::cli::remote::{
-    Effect, NodeRequest, QueryParams, Target, is_success, not_understood, parse, refused,
-};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, not_understood, parse, refused};
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
 use crate::mode::Durability;
 use crate::store::consul::bytes_of;
-use crate::wire::{DataItem, DataPage, Epoch, HttpResponse};
+use crate::wire::{DataItem, DataPage, Epoch, Response};
 
 /// Entries that `data` asks for at a time.
 const PAGE_ENTRIES: u64 = 1_000;
@@ -164,7 +162,7 @@ pub(crate) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     args.target.finish(&answer, Effect::Change, |answer| written(answer, "deleted"))
 }
 
-fn written(answer: &HttpResponse, verb: &str) -> Result<String, serde_json::Error> {
+fn written(answer: &Response, verb: &str) -> Result<String, serde_json::Error> {
     #[derive(Deserialize)]
     struct WrittenFields {
         version: u64,
@@ -332,7 +330,7 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
         let page_request =
             NodeRequest::Get { path: "/data", query: query(Some(left.min(PAGE_ENTRIES)), &after) };
         let (url, answer) = target.send(&page_request).await?;
-        if !is_success(&answer) {
+        if !answer.is_success() {
             return Err(consistency.advise(refused(&answer, Effect::Read), "data"));
         }
         // All pages come from one node: another one may be behind it.

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 use crate::cli::CliError;
 use crate::cli::output::shown_key;
 use crate::cli::process::signals::StopSignals;
-use crate::cli::remote::{Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target, error_code};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, TIMEOUT_DEFAULT, Target};
 use crate::store::LeaseId;
 use crate::units::format_duration;
-use crate::wire::HttpResponse;
+use crate::wire::Response;
 
 /// Arguments of `lease`.
 #[derive(Args)]
@@ -130,7 +130,7 @@ fn post<'a>(path: &'a str, field: (&str, String)) -> Result<NodeRequest<'a>, Cli
 
 fn finish(
     target: &Target,
-    response: &HttpResponse,
+    response: &Response,
     effect: Effect,
     show: impl FnOnce(LeaseFields) -> String,
 ) -> Result<(), CliError> {
@@ -140,8 +140,8 @@ fn finish(
 }
 
 /// A lease that has ended has the exit code of a missing key.
-fn classify(error: CliError, response: &HttpResponse) -> CliError {
-    match error_code(response).as_str() {
+fn classify(error: CliError, response: &Response) -> CliError {
+    match response.code().as_str() {
         "lease_not_found" => CliError::NoSuchKey(error.message().to_owned()),
         _ => error,
     }

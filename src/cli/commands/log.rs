@@ -8,10 +8,8 @@ use serde_json::value::RawValue;
 
 use crate::cli::CliError;
 use crate::cli::output::{emit, remark, shown_json, shown_key};
-use crate::cli::remote::{
-    Effect, NodeRequest, QueryParams, Target, as_line, is_success, not_understood, refused,
-};
-use crate::wire::HttpResponse;
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, as_line, not_understood, refused};
+use crate::wire::Response;
 
 /// Lines that are printed if neither `--from` nor `--limit` is given.
 const LINES_DEFAULT: u64 = 1_000;
@@ -136,14 +134,10 @@ pub(crate) async fn log(args: LogArgs) -> Result<(), CliError> {
 }
 
 /// Asks for a page, at the leader if the node says that only the leader has a log.
-async fn fetch(
-    target: &mut Target,
-    from: Option<u64>,
-    limit: u64,
-) -> Result<(HttpResponse, LogsPage), CliError> {
+async fn fetch(target: &mut Target, from: Option<u64>, limit: u64) -> Result<(Response, LogsPage), CliError> {
     let query = QueryParams::default().with("from", from).with("limit", Some(limit));
     let (url, answer) = target.send_to_leader(&NodeRequest::Get { path: "/api/logs", query }).await?;
-    if !is_success(&answer) {
+    if !answer.is_success() {
         return Err(refused(&answer, Effect::Read));
     }
     let page = serde_json::from_slice(&answer.body)

@@ -11,12 +11,10 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::cli::output::{printable, remark, table};
-use crate::cli::remote::{
-    Effect, NodeRequest, QueryParams, Target, ask, error_code, is_success, not_understood, refused,
-};
+use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, ask, not_understood, refused};
 use crate::cli::{CliError, print};
 use crate::config::format_duration;
-use crate::wire::{HttpClient, HttpResponse, PeerUrl};
+use crate::wire::{HttpClient, PeerUrl, Response};
 
 /// `--timeout` of a change, if it is not given: a newcomer receives all of the data first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -155,7 +153,7 @@ impl MemberChange {
         MemberChange { target, timeout, deadline: Instant::now() + timeout }
     }
 
-    async fn send(&self, request: &NodeRequest<'_>) -> Result<HttpResponse, CliError> {
+    async fn send(&self, request: &NodeRequest<'_>) -> Result<Response, CliError> {
         Ok(self.target.send_to_leader(request).await?.1)
     }
 
@@ -196,7 +194,7 @@ impl MemberChange {
     }
 
     /// Prints the end of a change: the answer as it is, or what was done.
-    fn finish(&self, answer: &HttpResponse, done: &str) -> Result<(), CliError> {
+    fn finish(&self, answer: &Response, done: &str) -> Result<(), CliError> {
         self.target.finish(answer, Effect::Change, |_| Ok(printable(&format!("{done}\n"))))
     }
 
@@ -216,9 +214,9 @@ impl MemberChange {
 }
 
 /// The error that an answer means; a member that is not there is a kind of its own.
-fn failure_of(answer: &HttpResponse) -> CliError {
+fn failure_of(answer: &Response) -> CliError {
     match refused(answer, Effect::Change) {
-        CliError::Failed(message) if error_code(answer) == "not_found" => CliError::NoSuchKey(message),
+        CliError::Failed(message) if answer.code() == "not_found" => CliError::NoSuchKey(message),
         other => other,
     }
 }
@@ -240,7 +238,7 @@ async fn join(change: &MemberChange, node: &PeerUrl) -> Result<(), CliError> {
         _ = change.watch(|_| false, tell) => return Ok(()),
     };
     let unknown = match sent {
-        Ok(answer) if is_success(&answer) => {
+        Ok(answer) if answer.is_success() => {
             #[derive(Deserialize)]
             struct Added {
                 member: MemberFields,
@@ -271,7 +269,7 @@ async fn remove(change: &MemberChange, node: &str) -> Result<(), CliError> {
     remark(&format!("asking the leader to remove {node}"));
     let done = format!("{node} is no longer a member: stop it, if it still runs");
     let unknown = match change.send(&NodeRequest::Delete { path: &path }).await {
-        Ok(answer) if is_success(&answer) => return change.finish(&answer, &done),
+        Ok(answer) if answer.is_success() => return change.finish(&answer, &done),
         Ok(answer) => failure_of(&answer),
         Err(error) => error,
     };
@@ -291,7 +289,7 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), CliError> {
     remark(&format!("asking the leader to transfer leadership to {node}"));
     let request = NodeRequest::post("/cluster/leader", QueryParams::default(), &body)?;
     let answer = match change.send(&request).await {
-        Ok(answer) if is_success(&answer) => Some(answer),
+        Ok(answer) if answer.is_success() => Some(answer),
         Ok(answer) => match failure_of(&answer) {
             CliError::UnknownOutcome(_) => None,
             failure => return Err(failure),

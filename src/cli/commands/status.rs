@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::cli::output::{printable, shown_key, table, without};
 use crate::cli::remote::{BaseUrl, Effect, NodeRequest, Target, as_line, ask, not_understood, parse};
 use crate::cli::{CliError, print};
-use crate::wire::{HttpClient, HttpResponse};
+use crate::wire::{HttpClient, Response};
 
 /// The wait for nodes that may well be silent: those that their leader counts as down, and those listed after
 /// one that has no leader.
@@ -91,7 +91,7 @@ fn or_dash(text: &str) -> String {
 }
 
 /// The address at which a node has responded, its response, and the fields of that.
-type Reached = (BaseUrl, HttpResponse, Health);
+type Reached = (BaseUrl, Response, Health);
 
 /// The health of the first node that responds. Fails if it tells no details.
 pub(super) async fn first_health(target: &Target) -> Result<Reached, CliError> {

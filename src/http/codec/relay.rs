@@ -8,7 +8,7 @@ use axum::response::Response;
 use futures::stream;
 
 use super::response::{json, typed};
-use crate::wire::{Download, Downloaded, Relay, RequestError};
+use crate::wire::{Download, Downloaded, Failure, Relay};
 
 /// Asks another node with a GET and the token in `headers`, and returns its answer, whatever its status. `kind` is the content type of a
 /// success. The other node may take `timeout` for each part of the answer.
@@ -21,7 +21,7 @@ pub(crate) async fn relay(
     headers: &HeaderMap,
     kind: &'static str,
     timeout: Duration,
-) -> Result<Response, RequestError> {
+) -> Result<Response, Failure> {
     match relay.get(to, headers, timeout).await? {
         Downloaded::Begun(download) => Ok(typed(streamed(download, ()), kind)),
         Downloaded::Refused(answer) => {

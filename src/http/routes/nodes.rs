@@ -28,7 +28,7 @@ use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, Role};
-use crate::wire::{RequestError, SENDER_HEADER};
+use crate::wire::{Failure, SENDER_HEADER};
 
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
@@ -121,9 +121,9 @@ pub(super) async fn send(
 }
 
 /// The error of a request that was relayed to the node `name`.
-pub(super) fn unanswered(name: &str, method: &Method, error: RequestError) -> ApiError {
+pub(super) fn unanswered(name: &str, method: &Method, error: Failure) -> ApiError {
     match error {
-        RequestError::NoResponse(cause) if !method.is_safe() => ApiError::new(
+        Failure::NoResponse(cause) if !method.is_safe() => ApiError::new(
             Code::QuorumTimeout,
             format!(
                 "{name} has not responded, and may have carried the request out: check before you send it again ({cause})"

@@ -27,12 +27,11 @@ use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, Page, ReadError, ReadOptions, Request, TransactionRequest, Unavailable, Write,
-    WriteError, WriteFailure, Written, released,
+    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, Write, WriteFailure, Written,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::{ClusterStatus, ClusterView, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
 use crate::store::{Key, LeaseId, Store, Version};
@@ -235,13 +234,8 @@ impl Quorum {
     }
 
     /// Stores a write and waits for its quorum.
-    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        released(self.submit(write.into_request(None)).await)
-    }
-
-    /// Carries out a transaction and waits for its quorum.
-    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
-        released(self.submit(request.into_request()).await)
+    pub async fn write(&self, write: Write) -> Result<Written, WriteFailure> {
+        Ok(self.submit(write.into_request(None)).await?.written)
     }
 
     /// Reads a key from this node's store.
@@ -364,12 +358,7 @@ impl Quorum {
     }
 
     /// The cluster as this node sees it.
-    pub fn status(&self) -> ClusterStatus {
-        self.cluster_view().released()
-    }
-
-    /// The cluster as this node sees it.
-    pub(crate) fn cluster_view(&self) -> ClusterView {
+    pub fn status(&self) -> ClusterView {
         match &*self.0 {
             Side::Leader(shared) => shared.status(),
             Side::Follower(node) => node.status(),

@@ -87,8 +87,6 @@ pub(crate) struct Evidence {
 pub(crate) enum LeaderReport {
     /// It has given one.
     Verdict(Writes),
-    /// It runs a release that gives none.
-    TooOld,
     /// It has not responded, or no longer leads.
     #[default]
     Missing,
@@ -288,11 +286,6 @@ impl ClusterView {
                 stopped(sentence(message), "Send writes to another member.".to_owned())
             }
             (None, LeaderReport::Verdict(writes)) => writes.clone(),
-            (None, LeaderReport::TooOld) => unknown(
-                "Only the leader knows whether writes work.",
-                "It runs an older release, which does not report it to its followers.",
-                "Ask the leader.",
-            ),
             (None, LeaderReport::Missing)
                 if is_raft || leader.is_some_and(|node| node.state == NodeState::Up) =>
             {

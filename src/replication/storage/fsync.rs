@@ -14,7 +14,6 @@ const SYNCHRONOUS_FULL: u8 = 2;
 
 /// A step towards durability.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub enum DiskEvent<'a> {
     /// This file or directory is about to be synced.
     Fsync(&'a File),
@@ -37,7 +36,6 @@ thread_local! {
 }
 
 /// Reports the events of this thread to `observer` from now on.
-#[doc(hidden)]
 pub fn observe_disks(observer: Observer) {
     OBSERVER.set(Some(observer));
 }

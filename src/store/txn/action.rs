@@ -6,7 +6,6 @@ use crate::store::{Change, Intent, KeptKeys, Key, RetryKey, Transaction, Version
 
 /// A change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Action {
     Write(Operation),
     Transaction(Arc<Transaction>),
@@ -67,7 +66,6 @@ impl Action {
     }
 }
 
-#[doc(hidden)]
 impl From<Transaction> for Action {
     fn from(transaction: Transaction) -> Action {
         Action::Transaction(transaction.into())

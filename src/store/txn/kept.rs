@@ -18,7 +18,6 @@ use crate::store::{Change, Draft, Key, Ttl, json_len};
 /// The keys of such writes, in each branch of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct KeptKeys {
     pub then: Vec<Key>,
     pub otherwise: Vec<Key>,
@@ -73,7 +72,6 @@ fn round_up(left: Duration) -> Option<Ttl> {
 
 impl TransactionOp {
     /// Changes nothing: no key is empty.
-    #[doc(hidden)]
     pub fn no_tie() -> TransactionOp {
         TransactionOp::Change { key: "".into(), change: Change::DELETE }
     }

@@ -8,8 +8,8 @@
 
 pub(crate) mod action;
 pub(crate) mod bytes;
-pub(crate) mod disguised;
-mod draft;
+mod disguised;
+pub(crate) mod draft;
 pub(crate) mod json_equality;
 pub(crate) mod kept;
 pub(crate) mod leased;

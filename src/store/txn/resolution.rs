@@ -21,7 +21,6 @@ const DELETE_RESULT_BYTES: usize = 32;
 /// What the leader has to decide. Its JSON is what a raft member forwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[doc(hidden)]
 pub enum Intent {
     /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
     DeletePrefix { prefix: String, retry: Option<RetryKey> },

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate::address::PeerUrl;
 use quorate::config::{Config, LeaderConfig, Limits, RoleConfig};
 use quorate::node::Node;
-use quorate::wire::{HttpClient, HttpResponse};
+use quorate::wire::{HttpClient, Response};
 use serde_json::Value;
 
 /// A node's settings: the defaults of the program, but quick.
@@ -182,7 +182,7 @@ impl InProcess {
     }
 }
 
-fn parsed(answer: HttpResponse) -> (u16, Value) {
+fn parsed(answer: Response) -> (u16, Value) {
     let json = serde_json::from_slice(&answer.body)
         .unwrap_or_else(|error| panic!("{error} in the answer {:?}", String::from_utf8_lossy(&answer.body)));
     (answer.status, json)

@@ -26,10 +26,10 @@ use quorate::config::{LeaderConfig, Limits};
 use quorate::mode::{Durability, Mode};
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
-use quorate::replication::outcome::{Found, ReadError, ReadOptions, TransactionRequest, Write, WriteError};
+use quorate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteFailure};
 use quorate::replication::quorum::{Environment, LeaderSettings, Quorum};
 use quorate::replication::reason::Reason;
-use quorate::replication::status::{ClusterStatus, Condition, ModeStatus};
+use quorate::replication::status::{ClusterView, Condition, ModeStatus};
 use quorate::store::{Change, Transaction, Value, Version};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
@@ -47,7 +47,7 @@ use crate::network::{Addressee, Network, Way, Weather};
 use crate::past::{Past, key_name};
 use crate::seeds::Outcome;
 use crate::serializability::History;
-use crate::transactions::{Part, SentTransaction, Told, Transactions};
+use crate::transactions::{Part, SentTransaction, Told, TransactionRequest, Transactions};
 use crate::watching::WatchLog;
 
 const KEYS: usize = 5;
@@ -179,7 +179,8 @@ impl ChangingQuorum {
 impl LeaderHandle {
     /// Sends a transaction once.
     async fn carry_out(&self, request: &TransactionRequest) -> Told {
-        let result = self.killed.run_until_cancelled(self.quorum.transact(request.clone())).await;
+        let result =
+            self.killed.run_until_cancelled(request.send(|request| self.quorum.submit(request))).await;
         let is_settled = matches!(&result, Some(Ok(written)) if written.quorum >= self.write_quorum.most());
         Told { result, is_settled }
     }
@@ -570,24 +571,24 @@ impl Sim {
                     history.answer(called, 1, written.version);
                 }
             }
-            Some(Err(WriteError::Unknown { version, .. } | WriteError::TooFew { version, .. })) => {
+            Some(Err(WriteFailure::Unknown { version, .. } | WriteFailure::TooFew { version, .. })) => {
                 oracle.unknown(id, Some(version))
             }
-            Some(Err(WriteError::VersionMismatch { version })) => {
+            Some(Err(WriteFailure::VersionMismatch { version })) => {
                 known[key] = version;
                 oracle.refused(id);
                 oracle.rested_on(key, version, floor);
             }
-            Some(Err(WriteError::KeyNotFound)) => {
+            Some(Err(WriteFailure::KeyNotFound)) => {
                 oracle.refused(id);
                 oracle.rested_on(key, 0, floor);
             }
-            Some(Err(WriteError::Refused(_))) => oracle.refused(id),
+            Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_))) => oracle.refused(id),
             Some(Err(
-                error @ (WriteError::Invalid(_)
-                | WriteError::NotLeader { .. }
-                | WriteError::RetryKeyReused
-                | WriteError::Undecided { .. }),
+                error @ (WriteFailure::Invalid(_)
+                | WriteFailure::NotLeader { .. }
+                | WriteFailure::RetryKeyReused
+                | WriteFailure::Undecided { .. }),
             )) => {
                 panic!("seed {}: {error}", self.plan.seed)
             }
@@ -643,7 +644,7 @@ impl Sim {
         let Inner { oracle, transactions, history, .. } = &mut *self.inner.lock();
         match result {
             // A leader that recovers cannot say whether an earlier attempt is stored.
-            None | Some(Err(WriteError::Undecided { .. })) => {
+            None | Some(Err(WriteFailure::Undecided { .. })) => {
                 ids.iter().for_each(|id| oracle.unknown(*id, None));
             }
             Some(Ok(written)) => {
@@ -684,7 +685,7 @@ impl Sim {
                     oracle.rested_on(key, version, floors[key]);
                 }
             }
-            Some(Err(WriteError::Unknown { version, .. })) => {
+            Some(Err(WriteFailure::Unknown { version, .. })) => {
                 let last = (version + 1).saturating_sub(ids.len() as u64)..;
                 // A delete of a missing key is given no version, and what is remembered of a retried transaction takes one even if it
                 // has done nothing.
@@ -692,7 +693,7 @@ impl Sim {
                 let versions = last.map(|version| Some(version).filter(|_| is_known));
                 ids.iter().zip(versions).for_each(|(id, version)| oracle.unknown(*id, version));
             }
-            Some(Err(WriteError::Refused(_) | WriteError::Invalid(_))) => {
+            Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_) | WriteFailure::Invalid(_))) => {
                 ids.iter().for_each(|id| oracle.refused(*id));
             }
             Some(Err(error)) => panic!("seed {}: {error}", self.plan.seed),
@@ -710,7 +711,7 @@ impl Sim {
         for _ in 0..3 {
             let is_open = matches!(
                 told.result,
-                None | Some(Err(WriteError::Unknown { .. } | WriteError::Undecided { .. }))
+                None | Some(Err(WriteFailure::Unknown { .. } | WriteFailure::Undecided { .. }))
             );
             if request.transaction.retry.is_none() || !is_open {
                 break;
@@ -719,7 +720,7 @@ impl Sim {
             let Some(leader) = self.inner.lock().leader.clone() else { continue };
             let again = leader.carry_out(request).await;
             // A refusal speaks of this attempt alone.
-            if !matches!(again.result, Some(Err(WriteError::Refused(_)))) {
+            if !matches!(again.result, Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_)))) {
                 self.network.count("transactions sent again");
                 told = again;
             }
@@ -788,8 +789,11 @@ impl Sim {
             let transact = |transaction: Transaction| async move {
                 let leader = self.inner.lock().leader.clone()?;
                 let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-                let written =
-                    leader.killed.run_until_cancelled(leader.quorum.transact(request)).await?.ok()?;
+                let written = leader
+                    .killed
+                    .run_until_cancelled(request.send(|request| leader.quorum.submit(request)))
+                    .await?
+                    .ok()?;
                 written.transaction.filter(|_| written.quorum >= leader.write_quorum.most())
             };
             let what = match rng.u8(..4) {
@@ -1117,7 +1121,7 @@ impl Sim {
         let write = Write { key, change: Change::DELETE, quorum: None, if_version: None, is_traced: false };
         let write = old.quorum.write(write).await;
         assert!(
-            matches!((&read, &write), (Err(ReadError::Unavailable(read)), Err(WriteError::Refused(write)))
+            matches!((&read, &write), (Err(ReadError::Unavailable(read)), Err(WriteFailure::Refused(write)))
                 if (read.reason, write.reason) == (Reason::Deposed, Reason::Deposed)),
             "a deposed leader answers {read:?} and {write:?}"
         );
@@ -1281,11 +1285,11 @@ fn linearizable_options(followers: usize, (least, most): (usize, usize)) -> [Rea
     [min_acks, ReadOptions { quorum: Some(nodes as u64), ..ReadOptions::default() }]
 }
 
-fn is_whole(status: &ClusterStatus) -> bool {
+fn is_whole(status: &ClusterView) -> bool {
     status.condition == Condition::Healthy
 }
 
-fn is_deposed(status: &ClusterStatus) -> bool {
+fn is_deposed(status: &ClusterView) -> bool {
     status.message.as_ref().is_some_and(|message| message.contains("another leader has taken over"))
 }
 

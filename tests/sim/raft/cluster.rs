@@ -31,7 +31,7 @@ use quorate::mode::Mode;
 use quorate::observe::Observer;
 use quorate::replication::backup::Restore;
 use quorate::replication::history::{LogOp, LogRange, OpOutcome};
-use quorate::replication::outcome::{ReadError, ReadOptions, TransactionRequest, Write, WriteError, Written};
+use quorate::replication::outcome::{ReadError, ReadOptions, Write, WriteFailure, Written};
 use quorate::replication::raft::message::Message;
 use quorate::replication::raft::storage::{Opened, open};
 use quorate::replication::raft::{Disk, Environment, Joining, Proposal, Raft, Settings, SimulatedDisk};
@@ -54,7 +54,7 @@ use crate::network::{Addressee, Network, Way, Weather};
 use crate::past::{Past, key_name};
 use crate::seeds::Outcome;
 use crate::serializability::History;
-use crate::transactions::{Part, SentTransaction, Told, Transactions};
+use crate::transactions::{Part, SentTransaction, Told, TransactionRequest, Transactions};
 use crate::watching::WatchLog;
 
 const KEYS: usize = 5;
@@ -800,8 +800,10 @@ impl Sim {
                     }
                 }
             }
-            Some(Err(WriteError::Refused(_))) => self.network.count("writes refused"),
-            None | Some(Err(WriteError::Undecided { .. })) => {
+            Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_))) => {
+                self.network.count("writes refused")
+            }
+            None | Some(Err(WriteFailure::Undecided { .. })) => {
                 asked.into_iter().for_each(|asked| oracle.unknown(asked));
                 self.network.count("writes unknown");
             }
@@ -811,17 +813,17 @@ impl Sim {
 
     /// Sends a transaction; and again to any member while nobody knows its outcome, if it may be sent again.
     async fn send(&self, rng: &mut fastrand::Rng, member: &Member, request: &TransactionRequest) -> Told {
-        let mut result = while_alive(member, member.raft.transact(request.clone())).await;
+        let mut result = while_alive(member, request.send(|request| member.raft.submit(request))).await;
         for _ in 0..3 {
-            let is_open = matches!(result, None | Some(Err(WriteError::Undecided { .. })));
+            let is_open = matches!(result, None | Some(Err(WriteFailure::Undecided { .. })));
             if request.transaction.retry.is_none() || !is_open {
                 break;
             }
             sleep(Duration::from_millis(rng.u64(0..300))).await;
             let Some(other) = self.places[rng.usize(..self.places.len())].member() else { continue };
-            let again = while_alive(&other, other.raft.transact(request.clone())).await;
+            let again = while_alive(&other, request.send(|request| other.raft.submit(request))).await;
             // A refusal speaks of this attempt alone.
-            if !matches!(again, Some(Err(WriteError::Refused(_)))) {
+            if !matches!(again, Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_)))) {
                 self.network.count("transactions sent again");
                 result = again;
             }
@@ -858,7 +860,7 @@ impl Sim {
         let write =
             Write { key: key_name(key).into(), change: value.into(), quorum, if_version, is_traced: false };
         let result = while_alive(member, member.raft.write(write)).await;
-        if let Some(Ok(Written { version, .. }) | Err(WriteError::TooFew { version, .. })) = result {
+        if let Some(Ok(Written { version, .. }) | Err(WriteFailure::TooFew { version, .. })) = result {
             self.inner.lock().history.answer(called, 1, version);
         }
         let (outcome, version) = self.judge_write(asked, quorum, result);
@@ -871,7 +873,7 @@ impl Sim {
         &self,
         asked: Asked,
         quorum: Option<u64>,
-        result: Option<Result<Written, WriteError>>,
+        result: Option<Result<Written, WriteFailure>>,
     ) -> (&'static str, Option<Version>) {
         let count = |what| self.network.count(what);
         let oracle = &mut self.inner.lock().oracle;
@@ -895,40 +897,41 @@ impl Sim {
                 }
                 ("done", Some(if asked.value.is_some() { written.version } else { 0 }))
             }
-            Some(Err(WriteError::VersionMismatch { version })) => {
+            Some(Err(WriteFailure::VersionMismatch { version })) => {
                 assert_ne!(asked.if_version, Some(version), "refused because of the version asked for");
                 oracle.shown(asked, version, None);
                 count("conditions refused");
                 ("refused at", Some(version))
             }
-            Some(Err(WriteError::KeyNotFound)) => {
+            Some(Err(WriteFailure::KeyNotFound)) => {
                 assert_eq!(asked.value, None, "a write needs no key");
                 oracle.shown(asked, 0, None);
                 count("conditions refused");
                 ("no key", Some(0))
             }
-            Some(Err(WriteError::TooFew { version, .. })) => {
+            Some(Err(WriteFailure::TooFew { version, .. })) => {
                 assert!(quorum.is_some(), "seed {}: a majority has it", self.plan.seed);
                 oracle.done(asked, version);
                 count("writes at too few of more than a majority");
                 ("done", Some(if asked.value.is_some() { version } else { 0 }))
             }
             // More than there are, while a member is missing.
-            Some(Err(WriteError::Invalid(_))) if quorum.is_some() => ("refused", None),
-            Some(Err(WriteError::Refused(unavailable))) => {
+            Some(Err(WriteFailure::Invalid(_))) if quorum.is_some() => ("refused", None),
+            Some(Err(WriteFailure::Refused(unavailable))) => {
                 count("writes refused");
                 (unavailable.reason.code(), None)
             }
-            None | Some(Err(WriteError::Undecided { .. })) => {
+            Some(Err(WriteFailure::StoreFull(_))) => ("store_full", None),
+            None | Some(Err(WriteFailure::Undecided { .. })) => {
                 oracle.unknown(asked);
                 count("writes unknown");
                 ("unknown", None)
             }
             Some(Err(
-                error @ (WriteError::Invalid(_)
-                | WriteError::NotLeader { .. }
-                | WriteError::RetryKeyReused
-                | WriteError::Unknown { .. }),
+                error @ (WriteFailure::Invalid(_)
+                | WriteFailure::NotLeader { .. }
+                | WriteFailure::RetryKeyReused
+                | WriteFailure::Unknown { .. }),
             )) => panic!("seed {}: {error}", self.plan.seed),
         }
     }
@@ -1592,7 +1595,7 @@ async fn outcome_at(
     transaction: Transaction,
 ) -> Option<Arc<quorate::store::TransactionOutcome>> {
     let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-    while_alive(member, member.raft.transact(request)).await?.ok()?.transaction
+    while_alive(member, request.send(|request| member.raft.submit(request))).await?.ok()?.transaction
 }
 
 /// The outcome of it, unless the member died first.

@@ -30,6 +30,13 @@ pub enum Failure {
     NoResponse(String),
 }
 
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Failure::NotSent(reason) | Failure::NoResponse(reason)) = self;
+        f.write_str(reason)
+    }
+}
+
 impl Failure {
     pub fn error(&self, url: &BaseUrl, effect: Effect) -> Error {
         let message = match (self, effect) {

@@ -10,8 +10,8 @@ use quorate_client::api::{Details, Health, Member, Status};
 
 use crate::cli::CliError;
 use crate::cli::commands::status::{first_health, reach};
-use crate::cli::remote::{self, BaseUrl, Effect, NodeRequest, Target, is_success, parse};
-use crate::wire::{HttpClient, HttpResponse};
+use crate::cli::remote::{self, BaseUrl, Effect, NodeRequest, Target, parse};
+use crate::wire::{HttpClient, Response};
 
 /// A cluster, as far as it could be asked.
 pub(super) struct Survey {
@@ -61,7 +61,7 @@ impl Responses {
     async fn complete(
         client: &HttpClient,
         url: &BaseUrl,
-        response: &HttpResponse,
+        response: &Response,
         health: Health,
     ) -> Result<Responses, CliError> {
         let details = parse(response, Effect::Read)?;
@@ -202,6 +202,6 @@ async fn ask(
     }
 }
 
-async fn get(client: &HttpClient, url: &str) -> Option<HttpResponse> {
-    client.get(url, &[]).await.ok().filter(is_success)
+async fn get(client: &HttpClient, url: &str) -> Option<Response> {
+    client.get(url, &[]).await.ok().filter(Response::is_success)
 }

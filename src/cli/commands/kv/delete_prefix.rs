@@ -10,7 +10,7 @@ use crate::cli::CliError;
 use crate::cli::process::interrupt;
 use crate::cli::remote::{Effect, NodeRequest, Target, parse};
 use crate::cli::undo::Undo;
-use crate::wire::HttpResponse;
+use crate::wire::Response;
 
 pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     let body = match args.prefix.as_deref() {
@@ -41,7 +41,7 @@ pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
     interrupt::run(&deleted, work, |response| print_response(response, &args.target, &deleted.borrow())).await
 }
 
-fn print_response(mut response: HttpResponse, target: &Target, deleted: &Deleted) -> Result<(), CliError> {
+fn print_response(mut response: Response, target: &Target, deleted: &Deleted) -> Result<(), CliError> {
     if parse::<Done>(&response, Effect::Change).is_ok()
         && let Some(fields) = response.body.trim_ascii_end().strip_suffix(b"}")
     {

@@ -10,7 +10,7 @@ use crate::cli::bulk::keys;
 use crate::cli::process::interrupt::Progress;
 use crate::cli::remote::{Effect, parse};
 use crate::cli::undo::Undo;
-use crate::wire::HttpResponse;
+use crate::wire::Response;
 
 /// The response of `/delete_prefix`.
 #[derive(Deserialize)]
@@ -36,8 +36,8 @@ impl Deleted {
 /// Sends a delete unless the command was interrupted, and counts it as unconfirmed until its outcome is known.
 pub(super) async fn track(
     deleted: &RefCell<Deleted>,
-    send: impl Future<Output = Result<HttpResponse, CliError>>,
-) -> Result<HttpResponse, CliError> {
+    send: impl Future<Output = Result<Response, CliError>>,
+) -> Result<Response, CliError> {
     if deleted.borrow().is_interrupted {
         return Err(CliError::Failed("interrupted".into()));
     }

@@ -76,7 +76,7 @@ pub(crate) async fn config(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
 fn show(api: &Api) -> Result<Response, ApiError> {
     let quorum = api.changeable()?;
     let (min, max) = quorum.delays()?;
-    let write_quorum = quorum.cluster_view().write_quorum.unwrap_or(0);
+    let write_quorum = quorum.status().write_quorum.unwrap_or(0);
     let (min_delay, max_delay) = (format_duration(min), format_duration(max));
     let (status, node_id) = (SuccessStatus::Success, &*api.node_id);
     Ok(serialized(&ConfigResponse { status, node_id, write_quorum, min_delay, max_delay }, 0))
@@ -112,7 +112,7 @@ pub(crate) async fn change(
             format_duration(api.limits.write_timeout)
         )));
     }
-    let followers = quorum.cluster_view().followers().count();
+    let followers = quorum.status().followers().count();
     let write_quorum = write_quorum.map(|wanted| {
         let text = wanted.as_str().map_or_else(|| wanted.to_string(), str::to_owned);
         let size = QuorumSize::parse(&text, 0).map(|size| size.of(followers));

@@ -20,7 +20,6 @@ use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
-use crate::replication::reason::Reason;
 use crate::store::{Change, DeleteReason, Entry, Key, LeaseId, Version};
 
 /// Ties in one group, at most. With their keys they are as many deletes as a prefix delete may have.

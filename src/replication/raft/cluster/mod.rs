@@ -27,7 +27,6 @@ use super::network::addresses::Sender;
 use super::network::peers::Peers;
 use super::types::settings::Settings;
 use super::types::{Member, StorageId, Types};
-use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::replication::outcome::{MemberView, Unavailable, WriteFailure, millis};
 use crate::replication::reason::Reason;

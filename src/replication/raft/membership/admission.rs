@@ -193,7 +193,7 @@ async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
         return Ok(());
     }
     let cluster_id = cluster.peers.cluster_id().unwrap_or_default();
-    let start = start.map_or(0, |start| start.number);
+    let start = start.number;
     // The request may have waited in the queue since an earlier term.
     replicas::check_admission(cluster, (storage_id, &node_id), is_replica)?;
     let member = Member { node_id, url, cluster_id, start, replica: is_replica, ..Member::default() };

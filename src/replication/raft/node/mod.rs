@@ -39,12 +39,12 @@ use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_sta
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, MemberError, MemberInfo, MemberView, Page, ReadError, ReadOptions, Reads, Request,
-    TransactionRequest, Unavailable, Write, WriteError, WriteFailure, Written, released,
+    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Unavailable,
+    Write, WriteFailure, Written,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
-use crate::replication::status::{ClusterStatus, ClusterView, Role};
+use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::CommitStats;
 use crate::replication::storage::StorageStatus;
 use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
@@ -113,13 +113,8 @@ impl Raft {
     }
 
     /// Carries out a write, here or at the leader.
-    pub async fn write(&self, write: Write) -> Result<Written, WriteError> {
-        released(self.submit(write.into_request(None)).await)
-    }
-
-    /// Carries out a transaction, here or at the leader.
-    pub async fn transact(&self, request: TransactionRequest) -> Result<Written, WriteError> {
-        released(self.submit(request.into_request()).await)
+    pub async fn write(&self, write: Write) -> Result<Written, WriteFailure> {
+        Ok(self.submit(write.into_request(None)).await?.written)
     }
 
     /// The wait for the writes that this member has acknowledged in that part of the store, if it has not applied them.
@@ -305,12 +300,7 @@ impl Raft {
     }
 
     /// The cluster as this member sees it.
-    pub fn status(&self) -> ClusterStatus {
-        self.cluster_view().released()
-    }
-
-    /// The cluster as this member sees it.
-    pub(crate) fn cluster_view(&self) -> ClusterView {
+    pub fn status(&self) -> ClusterView {
         self.0.status()
     }
 
@@ -373,12 +363,7 @@ impl Raft {
     }
 
     /// All members, as this node knows them.
-    pub fn members(&self) -> Vec<MemberInfo> {
-        self.member_views().into_iter().map(MemberView::released).collect()
-    }
-
-    /// All members, as this node knows them.
-    pub(crate) fn member_views(&self) -> Vec<MemberView> {
+    pub fn members(&self) -> Vec<MemberView> {
         self.0.cluster.members()
     }
 

@@ -16,7 +16,6 @@ use crate::replication::watch::ContactMonitor;
 
 impl Raft {
     /// Starts the task that ends the watches whenever this member is out of touch.
-    #[doc(hidden)]
     pub fn start_contact_probe(&self) {
         let shared = self.0.clone();
         let mut monitor = ContactMonitor::new(shared.watches.clone(), shared.cluster.settings.rpc_timeout());

@@ -9,7 +9,7 @@ use super::super::format::rpc::AppendEntriesResponse;
 use super::super::types::Vote;
 use super::played::*;
 use super::{at, put};
-use crate::replication::outcome::{ReadError, ReadOptions, WriteError};
+use crate::replication::outcome::{ReadError, ReadOptions, WriteFailure};
 use crate::replication::reason::Reason;
 use crate::replication::status::Role;
 use crate::wire::{PeerPath, encode};
@@ -206,10 +206,10 @@ async fn a_leader_without_a_majority_acknowledges_nothing() {
     let before = play.applied();
     play.peers(|_| None);
     let unknown = play.raft.write(put("k", "2")).await.unwrap_err();
-    assert!(matches!(unknown, WriteError::Undecided { .. }), "{unknown:?}");
+    assert!(matches!(unknown, WriteFailure::Undecided { .. }), "{unknown:?}");
     // By now it knows that it reaches nobody, and takes nothing any more.
     let refused = play.raft.write(put("k", "3")).await.unwrap_err();
-    assert!(matches!(&refused, WriteError::Refused(why) if why.reason == Reason::NoQuorum), "{refused:?}");
+    assert!(matches!(&refused, WriteFailure::Refused(why) if why.reason == Reason::NoQuorum), "{refused:?}");
     let options = ReadOptions { is_linearizable: true, ..ReadOptions::default() };
     let read = play.raft.read("k", options).await.unwrap_err();
     assert!(matches!(&read, ReadError::Unavailable(why) if why.reason == Reason::NoQuorum), "{read:?}");

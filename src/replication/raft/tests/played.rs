@@ -34,7 +34,7 @@ use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::{HelloRequest, JoinRequest, Message, RaftHeader};
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
-use crate::replication::status::{MemberStatus, ModeStatus, NodeStatus, Role};
+use crate::replication::status::{MemberStatus, ModeStatus, NodeView, Role};
 use crate::replication::storage::testing::Folder;
 use crate::store;
 use crate::tasks::Tasks;
@@ -477,7 +477,7 @@ impl Play {
     }
 
     /// This follower, as the member sees it.
-    pub(super) fn follower(&self, id: StorageId) -> NodeStatus {
+    pub(super) fn follower(&self, id: StorageId) -> NodeView {
         let status = self.raft.status();
         let follower = status.followers().find(|follower| follower.url == url(id));
         follower.expect("it leads no such follower").clone()

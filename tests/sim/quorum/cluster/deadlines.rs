@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::mode::Durability;
-use quorate::replication::outcome::{TransactionRequest, Write};
+use quorate::replication::outcome::Write;
 use quorate::store::{Change, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -11,6 +11,7 @@ use super::{CONVERGENCE, LeaderHandle, Plan, Sim};
 use crate::expiry::{BURST_KEYS, burst};
 use crate::network::Way;
 use crate::seeds::{self, Outcome};
+use crate::transactions::TransactionRequest;
 
 impl Sim {
     pub(super) fn calm(seed: u64, way: Way, disks: Option<Durability>) -> Sim {
@@ -63,7 +64,7 @@ fn a_burst_of_quorum_keys_expires_within_a_second() {
         let (leader, ttl) = (sim.once_whole().await, Duration::from_secs(3));
         let due_at = Instant::now() + ttl;
         let request = TransactionRequest { transaction: burst(ttl).into(), quorum: None };
-        leader.quorum.transact(request).await.expect("it is calm");
+        request.send(|request| leader.quorum.submit(request)).await.expect("it is calm");
         sleep_until(due_at - Duration::from_millis(1)).await;
         assert_eq!(count_keys(&leader), BURST_KEYS);
         sleep_until(due_at + Duration::from_secs(1)).await;

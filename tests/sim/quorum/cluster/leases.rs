@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate::mode::Durability;
-use quorate::replication::outcome::TransactionRequest;
 use quorate::store::{LeaseId, Ttl};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -12,6 +11,7 @@ use super::{LeaderHandle, Sim};
 use crate::network::Way;
 use crate::seeds;
 use crate::size::size;
+use crate::transactions::TransactionRequest;
 
 const SECOND: Duration = Duration::from_secs(1);
 const TTL: Duration = Duration::from_secs(20);
@@ -20,7 +20,7 @@ const TTL: Duration = Duration::from_secs(20);
 async fn renew(leader: &LeaderHandle, exists: bool) -> Instant {
     let (lease, asked_at) = (LeaseId::new(Ttl::new(TTL).expect("it is long enough"), 7), Instant::now());
     let request = TransactionRequest { transaction: lease.renewal(exists).into(), quorum: None };
-    let written = leader.quorum.transact(request).await.expect("it is calm");
+    let written = request.send(|request| leader.quorum.submit(request)).await.expect("it is calm");
     assert!(written.transaction.is_some_and(|outcome| outcome.succeeded));
     asked_at + TTL
 }

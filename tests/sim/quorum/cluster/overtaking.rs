@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate::replication::outcome::{ReadError, ReadOptions, TransactionRequest, Write};
+use quorate::replication::outcome::{ReadError, ReadOptions, Write};
 use quorate::store::{Change, Comparison, Expected, RetryKey, Transaction, TransactionOp, Ttl, Value};
 use tokio::time::{sleep, timeout};
 
 use super::{CONVERGENCE, LeaderHandle, Plan, Sim};
 use crate::seeds::{self, Outcome};
 use crate::size::size;
+use crate::transactions::TransactionRequest;
 
 const KEY: &str = "a";
 

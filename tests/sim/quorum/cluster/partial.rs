@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::address::PeerUrl;
-use quorate::replication::outcome::{ReadOptions, Write, WriteError, Written};
+use quorate::replication::outcome::{ReadOptions, Write, WriteFailure, Written};
 use quorate::store::{Change, Value, Version};
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +18,7 @@ const GOING_ON: Duration = Duration::from_secs(10);
 /// No client uses it, so the oracle need not know of its writes.
 const KEY: &str = "progress";
 
-async fn write(leader: &LeaderHandle, if_version: Option<Version>) -> Result<Written, WriteError> {
+async fn write(leader: &LeaderHandle, if_version: Option<Version>) -> Result<Written, WriteFailure> {
     let change = Change::put(Value::from_json_text("0"));
     leader.quorum.write(Write { key: KEY.into(), change, quorum: None, if_version, is_traced: false }).await
 }
@@ -77,7 +77,7 @@ async fn run(seed: u64, verbose: bool) -> Outcome {
         let written = write(&leader, Some(version)).await;
         version = written.unwrap_or_else(|error| panic!("seed {seed}: {error}")).version;
         let stale = write(&leader, Some(0)).await;
-        assert!(matches!(stale, Err(WriteError::VersionMismatch { .. })), "seed {seed}: {stale:?}");
+        assert!(matches!(stale, Err(WriteFailure::VersionMismatch { .. })), "seed {seed}: {stale:?}");
         let read = leader.quorum.read(KEY, linearizable).await;
         assert_eq!(read.ok().map(|found| found.version), Some(version), "seed {seed}");
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate::replication::outcome::TransactionRequest;
 use quorate::store::{Change, LeaseId, Transaction, TransactionOp, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -11,6 +10,7 @@ use crate::expiry::{BURST_KEYS, burst};
 use crate::network::Way;
 use crate::seeds::{self, Outcome};
 use crate::size::size;
+use crate::transactions::TransactionRequest;
 
 impl Sim {
     async fn calm(seed: u64, way: Way) -> Sim {
@@ -25,7 +25,7 @@ impl Sim {
     async fn commit(&self, transaction: Transaction) {
         let leader = self.leader().and_then(|nth| self.places[nth].member()).expect("a leader");
         let request = TransactionRequest { transaction: transaction.into(), quorum: None };
-        leader.raft.transact(request).await.expect("it is calm");
+        request.send(|request| leader.raft.submit(request)).await.expect("it is calm");
     }
 
     /// The keys with a prefix at the leader, once there is one that serves.
