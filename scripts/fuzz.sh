@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 seconds="${1:-60}"
 shift || true
 targets=("$@")
-if [ ${#targets[@]} = 0 ]; then targets=(json query requests peer_messages snapshot high_water_mark); fi
+if [ ${#targets[@]} = 0 ]; then targets=(json query peer_messages snapshot high_water_mark); fi
 
 host="$(rustc -vV | sed -n 's/^host: //p')"
 # The instrumentation that libFuzzer needs. With --target it is not applied to build scripts and macros.

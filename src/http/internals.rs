@@ -43,9 +43,3 @@ pub fn query(bytes: &[u8]) {
         assert_eq!(query.text("quorum").map(|text| text.trim_start_matches('0')), Some(&*quorum.to_string()));
     }
 }
-
-/// The bytes of a connection. Their number decides how they are cut into pieces.
-pub fn requests(bytes: &[u8]) {
-    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build() else { return };
-    runtime.block_on(super::server::differential::compare(bytes, [1, 7, 60, 4_096][bytes.len() % 4]));
-}

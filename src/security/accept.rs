@@ -44,7 +44,7 @@ pub(crate) enum Channel {
 }
 
 /// A connection without or with TLS.
-type Accepted = Either<TcpStream, Box<Secured>>;
+pub(crate) type Accepted = Either<TcpStream, Box<Secured>>;
 
 pub(crate) fn socket_of(accepted: &Accepted) -> &TcpStream {
     match accepted {

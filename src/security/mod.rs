@@ -37,7 +37,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use accept::Handshakes;
-pub(crate) use accept::{Channel, socket_of};
+pub(crate) use accept::{Accepted, Channel, socket_of};
 pub(crate) use client::ClientTls;
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;

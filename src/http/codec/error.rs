@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::response::{mark_replayed, serialized, typed};
-use crate::http::server::head::{InvalidHead, Kind};
 use crate::replication::history::LogError;
 use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteFailure};
 use crate::replication::reason::{Reason, WriteStored};
@@ -70,11 +69,8 @@ codes! {
     QuorumTimeout, GATEWAY_TIMEOUT, "quorum_timeout";
     NotEnoughAcks, GATEWAY_TIMEOUT, "not_enough_acks";
     NotCaughtUp, GATEWAY_TIMEOUT, "not_caught_up";
-    UriTooLong, URI_TOO_LONG, "uri_too_long";
-    HeadTooLarge, REQUEST_HEADER_FIELDS_TOO_LARGE, "head_too_large";
     ExpectationFailed, EXPECTATION_FAILED, "expectation_failed";
     NotSupported, NOT_IMPLEMENTED, "not_supported";
-    VersionNotSupported, HTTP_VERSION_NOT_SUPPORTED, "http_version_not_supported";
     StoreFull, INSUFFICIENT_STORAGE, "store_full";
     Forbidden, FORBIDDEN, "forbidden";
     TlsRequired, BAD_REQUEST, "tls_required";
@@ -328,19 +324,6 @@ impl From<String> for ApiError {
     /// The pure checks report their errors as text: each is a 400.
     fn from(message: String) -> ApiError {
         ApiError::invalid(message)
-    }
-}
-
-impl From<InvalidHead> for ApiError {
-    fn from(fault: InvalidHead) -> ApiError {
-        let code = match fault.kind {
-            Kind::Malformed => Code::InvalidRequest,
-            Kind::TargetTooLong => Code::UriTooLong,
-            Kind::TooLarge => Code::HeadTooLarge,
-            Kind::Version => Code::VersionNotSupported,
-            Kind::TransferCoding => Code::NotSupported,
-        };
-        ApiError::new(code, fault.message)
     }
 }
 

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::Request;
-use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, EXPECT, HOST};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
@@ -189,15 +190,13 @@ impl Respond for Gate {
     async fn respond(
         &self,
         mut request: Request,
-        Arrival { at, cycle, fault, first_of, origin, departure }: Arrival,
+        Arrival { at, cycle, first_of, origin, departure }: Arrival,
     ) -> Response {
         let (api, method) = (&*self.api, request.method().clone());
         if api.consul_api {
             consul::merge_route_slashes(request.uri_mut());
         }
-        // Headers that were rejected name no route that could be trusted.
-        let route =
-            self.routes.at(request.uri().path()).ok().map(|found| found.value).filter(|_| fault.is_none());
+        let route = self.routes.at(request.uri().path()).ok().map(|found| found.value);
         let traffic = api.traffic.route(route.and_then(|route| route.traffic));
         let operation = route.and_then(|route| route.operations.iter().find(|(known, _)| *known == method));
         let required = operation.map_or(Principal::Anybody, |(_, required)| *required);
@@ -213,7 +212,7 @@ impl Respond for Gate {
         let logged_sender = tracing::enabled!(Level::DEBUG).then(|| auth::principal(api, access, &request));
         let of_events = (route.is_some_and(|route| route.has_events) && method == Method::GET)
             .then(|| Box::new(request.headers().clone()));
-        let checked = fault.map_or_else(|| check_headers(&request), |fault| Err((*fault).into()));
+        let checked = check_headers(&request);
         // The first request identifies a peer or a client.
         let has_slot = match first_of.filter(|_| checked.is_ok()) {
             Some(connection) => {
@@ -301,6 +300,17 @@ fn check_headers(request: &Request) -> Result<(), ApiError> {
     if expectations.any(|expectation| !expectation.as_bytes().eq_ignore_ascii_case(b"100-continue")) {
         let message = "the expectation in the expect header is unknown; this node knows 100-continue";
         return Err(ApiError::new(Code::ExpectationFailed, message));
+    }
+
+    // `hyper` removes only the last coding, so a value sent as `gzip, chunked` would be stored compressed.
+    if request.body().size_hint().exact().is_none() {
+        let mut codings = request.headers().get_all(TRANSFER_ENCODING).iter();
+        let is_chunked =
+            codings.next().is_none_or(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked"));
+        if !is_chunked || codings.next().is_some() {
+            let message = "the transfer-encoding is not supported; send the body as it is, or chunked alone";
+            return Err(ApiError::new(Code::NotSupported, message));
+        }
     }
     Ok(())
 }

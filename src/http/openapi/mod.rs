@@ -35,7 +35,7 @@ pub(super) fn description() -> OpenApi {
 /// Adds to each operation what is rejected before the operation is known, and to each error its body.
 pub(super) fn add_common_errors(openapi: &mut OpenApi) {
     let body = Content::new(Some(Ref::from_schema_name(errors::ErrorResponse::name())));
-    let common = "The request's headers are rejected: 400, 414, 417, 431, 501 or 505; or its path or method: 404, 405; or, with AUTH_FILE, its token: 401, 403; or its header quorate-cluster-id is not that of this node: 409, 503";
+    let common = "The request's headers are rejected: 400, 417 or 501; or its path or method: 404, 405; or, with AUTH_FILE, its token: 401, 403; or its header quorate-cluster-id is not that of this node: 409, 503. Malformed or oversized HTTP gets 400, 414 or 431 without a body";
     for item in openapi.paths.paths.values_mut() {
         for operation in
             [&mut item.get, &mut item.post, &mut item.put, &mut item.delete].into_iter().flatten()

@@ -1,4 +1,12 @@
-//! One connection: `hyper` reads its requests through a [`Guard`] and gives them to the gate, within the limits of [`super::timeouts`].
+//! One connection: `hyper` parses its requests and gives them to the gate, within the limits of
+//! [`super::timeouts`].
+//!
+//! A request that `hyper` cannot parse never reaches the gate: it gets a bare 400, 414 or 431, and the
+//! connection ends.
+//!
+//! A connection whose client may still be sending is closed in two steps: first the sending side, and the
+//! rest once the client has closed its side, or after [`LINGER`]. A socket with unread bytes would be reset,
+//! and the client might not see the response.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -18,22 +26,27 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::departure::{Departure, limit_silence, may_wait, vanished};
-use super::guard::{Guard, GuardState, OnWait};
-use super::head::{HEAD_BYTES_MAX, InvalidHead};
+use super::departure::{Departure, may_wait, vanished};
 use super::idle::{ConnectionGuard, Crowd};
 use super::slots::Place;
+use super::socket::{Socket, SocketState};
 use super::timeouts::ConnectionWatch;
 use crate::http::turns::paced_response;
-use crate::security::{Channel, Security, socket_of};
+use crate::security::{Accepted, Channel, Security};
+
+/// The size of a request line and its headers together. `hyper` itself allows 100 headers and a URL of
+/// 65,534 bytes.
+const HEADERS_BYTES_MAX: usize = 128 << 10;
+
+/// The time that a client has to close its side after it was rejected.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The state of a connection. It lives as long as the socket, also after an upgrade.
 pub(crate) struct Connection {
-    guard: GuardState,
+    socket: SocketState,
     // The order matters: the slot is free before anybody hears that the connection has left.
     slot: Place,
     _entry: ConnectionGuard,
@@ -48,15 +61,6 @@ pub(crate) struct Origin {
     pub channel: Channel,
 }
 
-#[cfg(any(test, feature = "internals"))]
-impl Origin {
-    /// Of bytes that came over no socket.
-    pub(crate) const UNKNOWN: Origin = Origin {
-        address: SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 0),
-        channel: Channel::Plain,
-    };
-}
-
 /// What serves the requests of connections.
 pub(crate) trait Respond: Send + Sync + 'static {
     fn respond(&self, request: Request, arrival: Arrival) -> impl Future<Output = Response> + Send;
@@ -68,8 +72,6 @@ pub(crate) struct Arrival {
     pub at: Instant,
     /// The time since the request before it on this connection.
     pub cycle: Option<Duration>,
-    /// Why the guard has rejected the request that this one stands for.
-    pub(in crate::http) fault: Option<Box<InvalidHead>>,
     /// The connection, if this is its first request.
     pub first_of: Option<Arc<Connection>>,
     /// Its sender.
@@ -78,22 +80,22 @@ pub(crate) struct Arrival {
     pub departure: Departure,
 }
 
-impl AsRef<GuardState> for Connection {
-    fn as_ref(&self) -> &GuardState {
-        &self.guard
+impl AsRef<SocketState> for Connection {
+    fn as_ref(&self) -> &SocketState {
+        &self.socket
     }
 }
 
 impl Connection {
     pub(super) fn new(slot: Place, crowd: &Crowd, header_timeout: Duration) -> Arc<Connection> {
         let watch = Arc::new(ConnectionWatch::new(header_timeout));
-        Arc::new(Connection { _entry: crowd.enter(watch.clone()), guard: GuardState::new(watch), slot })
+        Arc::new(Connection { _entry: crowd.enter(watch.clone()), socket: SocketState::new(watch), slot })
     }
 
     /// Records whose connection this is. Returns false for a client that has a slot of the peers, and gets no other.
     pub(crate) async fn identify(self: Arc<Self>, is_peer: bool) -> bool {
         if is_peer {
-            self.guard.watch.pin();
+            self.socket.watch.pin();
         }
         is_peer || !self.slot.is_kept() || self.slot.exchange().await
     }
@@ -107,7 +109,7 @@ impl Connection {
         stopping: impl Future<Output = ()>,
     ) {
         let Ok(local) = stream.local_addr() else { return };
-        let (watch, mut stopping) = (&self.guard.watch, pin!(stopping));
+        let (watch, mut stopping) = (&self.socket.watch, pin!(stopping));
         let is_asked_to_close = poll_fn(|context| {
             watch.wake(context.waker());
             if watch.is_asked_to_close() { Poll::Ready(()) } else { Poll::Pending }
@@ -121,13 +123,12 @@ impl Connection {
         };
         match accepted {
             Ok((stream, channel)) => {
-                let on_wait = |stream: &_, header_timeout| limit_silence(socket_of(stream), header_timeout);
                 let origin = Origin { address, channel };
-                let served = pin!(self.clone().serve(stream, on_wait, origin, &*gate, stopping));
+                let served = pin!(self.clone().serve(stream, origin, &*gate, stopping));
                 tokio::select! {
                     biased;
                     () = served => {}
-                    () = vanished(&self.guard, local, address) => {
+                    () = vanished(&self.socket, local, address) => {
                         tracing::debug!(from = %address, "a connection was closed: its client has vanished");
                     }
                 }
@@ -137,10 +138,9 @@ impl Connection {
     }
 
     /// Serves the connection until it is closed or upgraded, or, once `stopping`, until its open request has a response.
-    pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    async fn serve(
         self: Arc<Self>,
-        stream: S,
-        on_wait: OnWait<S>,
+        stream: Accepted,
         origin: Origin,
         gate: &impl Respond,
         stopping: impl Future<Output = ()>,
@@ -148,23 +148,21 @@ impl Connection {
         let service = service_fn(|request| self.respond(gate, origin, request));
         let mut connection = http1::Builder::new()
             .header_read_timeout(None)
+            .max_header_size(HEADERS_BYTES_MAX)
             // A connection keeps the buffer that a large body has grown, by default 400 kB. It only has to hold the largest head.
-            .max_buf_size(HEAD_BYTES_MAX + 1024)
+            .max_buf_size(HEADERS_BYTES_MAX)
             // A client may close its sending side once its request is sent (`nc` does), and still wants the response.
             .half_close(true)
-            .serve_connection(TokioIo::new(Guard::new(stream, on_wait, self.clone())), service)
+            .serve_connection(TokioIo::new(Socket::new(stream, self.clone())), service)
             .with_upgrades();
-        let watch = &self.guard.watch;
+        let watch = &self.socket.watch;
         let mut stopping = pin!(stopping);
         let mut alarm = pin!(sleep_until(watch.deadline().unwrap_or_else(Instant::now)));
         let mut is_closing = false;
-        poll_fn(|context| {
+        let ended = poll_fn(|context| {
             loop {
                 if let Poll::Ready(result) = Pin::new(&mut connection).poll(context) {
-                    if let Err(error) = result {
-                        tracing::debug!(%error, "a connection broke");
-                    }
-                    return Poll::Ready(());
+                    return Poll::Ready(Some(result));
                 }
                 watch.wake(context.waker());
                 if !is_closing && (watch.is_asked_to_close() || stopping.as_mut().poll(context).is_ready()) {
@@ -182,12 +180,25 @@ impl Connection {
                 ready!(alarm.as_mut().poll(context));
                 if deadline <= Instant::now() {
                     tracing::debug!("a connection was closed: its headers or its next request took too long");
-                    return Poll::Ready(());
+                    return Poll::Ready(None);
                 }
                 alarm.as_mut().reset(deadline);
             }
-        })
-        .await;
+        });
+        let Some(result) = ended.await else { return };
+        let is_malformed = result.as_ref().is_err_and(hyper::Error::is_parse);
+        if let Err(error) = result {
+            tracing::debug!(%error, "a connection broke");
+        }
+
+        // An upgrade has taken the socket. Otherwise `hyper` has closed its sending side.
+        let Some(http1::Parts { io, read_buf, .. }) = connection.into_parts() else { return };
+        if is_malformed || watch.is_body_unread() || !read_buf.trim_ascii().is_empty() {
+            let mut socket = io.into_inner();
+            let until = Instant::now() + LINGER;
+            let until = watch.deadline().map_or(until, |deadline| deadline.min(until));
+            let _ = timeout_at(until, poll_fn(|context| socket.poll_end(context))).await;
+        }
     }
 
     fn respond<'a, Gate: Respond>(
@@ -196,7 +207,7 @@ impl Connection {
         origin: Origin,
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<'a, Gate> {
-        let watch = &self.guard.watch;
+        let watch = &self.socket.watch;
         let (previous_at, at) = watch.work(!request.body().is_end_stream());
         let mut request = request.map(|body| match body.is_end_stream() {
             // Nothing to wait for, so nothing to allocate.
@@ -207,21 +218,19 @@ impl Connection {
         if may_wait(request.uri().path()) {
             request.extensions_mut().insert(departure.clone());
         }
-        let (fault, first_of) = (self.guard.fault_of_next(), previous_at.is_none().then(|| self.clone()));
+        let first_of = previous_at.is_none().then(|| self.clone());
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();
-        gate.respond(request, Arrival { at, cycle, fault, first_of, origin, departure }).map(
-            move |response| {
-                watch.rest();
-                Ok(self.frame(response, version))
-            },
-        )
+        gate.respond(request, Arrival { at, cycle, first_of, origin, departure }).map(move |response| {
+            watch.rest();
+            Ok(self.frame(response, version))
+        })
     }
 
     /// Settles what concerns the connection in a response to a request of this version.
     fn frame(self: &Arc<Self>, mut response: Response, version: Version) -> Response {
         match response.status() {
-            StatusCode::SWITCHING_PROTOCOLS => self.guard.upgrade(),
+            StatusCode::SWITCHING_PROTOCOLS => self.socket.upgrade(),
             // The router's length is that of this response, not of the one that it stands for (RFC 9110, 8.6).
             StatusCode::NOT_MODIFIED => drop(response.headers_mut().remove(CONTENT_LENGTH)),
             _ => {}
@@ -235,9 +244,9 @@ impl Connection {
         if is_streamed && response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream")
         {
             // A quiet stream is not an idle connection.
-            self.guard.watch.pin();
+            self.socket.watch.pin();
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            self.guard.begin_endless();
+            self.socket.begin_endless();
             let probed = response.map(|events| Departure(Some(self.clone())).probe(events, b":\n\n"));
             return paced_response(probed, true);
         }
@@ -277,6 +286,6 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        self.watch.received_all();
+        self.watch.stop_receiving();
     }
 }

@@ -18,11 +18,9 @@ use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
 use futures::future::{pending, poll_fn, ready};
 use futures::{StreamExt, stream};
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::guard::GuardState;
+use super::socket::{SILENT_TIMEOUTS_MAX, SocketState};
 use crate::net::Silence;
 use crate::observe::REPEATED;
 
@@ -32,18 +30,12 @@ const PROBE_PAUSES_MS: [u64; 4] = [0, 10, 200, 2_000];
 /// The time for which a handler pauses, so that its connection reads the socket.
 const READ_PAUSE: Duration = Duration::from_millis(2);
 
-/// The times of `HEADER_TIMEOUT` after which a silent client has vanished.
-const SILENT_TIMEOUTS_MAX: u32 = 3;
-
-/// The retransmissions or probes that it must have missed. A single one may still be in flight.
+/// The retransmissions or probes that a vanished client must have missed. A single one may be in flight.
 const MISSED_ATTEMPTS_MIN: u8 = 2;
-
-/// Keep-alives are set in whole seconds.
-const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Tells a handler that its client has stopped sending. Only the requests that [`may_wait`] have one that ever does.
 #[derive(Clone, Default)]
-pub(crate) struct Departure(pub(super) Option<Arc<dyn AsRef<GuardState> + Send + Sync>>);
+pub(crate) struct Departure(pub(super) Option<Arc<dyn AsRef<SocketState> + Send + Sync>>);
 
 pub(super) fn may_wait(path: &str) -> bool {
     matches!(path, "/watch" | "/config") || path.trim_start_matches('/').starts_with("v1/")
@@ -55,8 +47,8 @@ impl Departure {
     }
 
     pub(crate) async fn wait(&self) {
-        match self.0.as_deref().map(AsRef::<GuardState>::as_ref) {
-            Some(guard) => guard.left().await,
+        match self.0.as_deref().map(AsRef::<SocketState>::as_ref) {
+            Some(socket) => socket.left().await,
             None => pending().await,
         }
     }
@@ -82,27 +74,12 @@ impl Departure {
     }
 }
 
-/// Has the kernel break a quiet connection if its client vanishes. `None` lifts that again.
-pub(super) fn limit_silence(socket: &TcpStream, header_timeout: Option<Duration>) {
-    let socket = SockRef::from(socket);
-    let set = match header_timeout.map(|time| time.max(INTERVAL_MIN)) {
-        Some(interval) => {
-            let keepalive = TcpKeepalive::new().with_time(interval).with_interval(interval);
-            socket.set_tcp_keepalive(&keepalive.with_retries(SILENT_TIMEOUTS_MAX - 1))
-        }
-        None => socket.set_keepalive(false),
-    };
-    if let Err(error) = set {
-        tracing::warn!(target: REPEATED, %error, "cannot set TCP timeouts: a client that vanishes keeps its slot for minutes");
-    }
-}
-
 /// Completes when a client has vanished while it waits. Others get more time: a watch can resume, and a
 /// download cannot. The start of a wait wakes nobody, so poll this after the connection, in the same task.
-pub(super) async fn vanished(guard: &GuardState, local: SocketAddr, peer: SocketAddr) {
-    let interval = guard.watch.header_timeout.max(INTERVAL_MIN);
+pub(super) async fn vanished(socket: &SocketState, local: SocketAddr, peer: SocketAddr) {
+    let interval = socket.probe_interval();
     let limit = interval * SILENT_TIMEOUTS_MAX;
-    let waits = || poll_fn(move |_| if guard.is_waiting() { Poll::Ready(()) } else { Poll::Pending });
+    let waits = || poll_fn(move |_| if socket.is_waiting() { Poll::Ready(()) } else { Poll::Pending });
     waits().await;
     let mut pause = limit;
     loop {

@@ -102,7 +102,7 @@ mod tests {
             tokio::time::advance(Duration::from_millis(1)).await;
         }
         watches[0].work(false);
-        watches[1].received();
+        watches[1].received(b"G");
         watches[2].pin();
         assert_eq!(crowd.make_room(), 0, "nobody has idled for long");
         tokio::time::advance(IDLE_MIN).await;

@@ -5,15 +5,11 @@
 //! pauses until a connection closes or some time has passed, and tries again: a node that stopped accepting for good
 //! would be dead without showing it. Both are logged once and then counted.
 
-mod chunks;
 pub(crate) mod connection;
 pub(crate) mod departure;
-#[cfg(any(test, feature = "internals"))]
-pub(crate) mod differential;
-mod guard;
-pub(crate) mod head;
 mod idle;
 mod slots;
+mod socket;
 pub(crate) mod timeouts;
 
 use std::pin::pin;

@@ -45,6 +45,8 @@ struct ConnectionState {
     is_working: bool,
     /// A handler has not seen the end of its request's body yet.
     is_receiving: bool,
+    /// The last request's body was not read to its end, so its client may still be sending.
+    is_body_unread: bool,
     /// The time at which the node was told to stop.
     stopped_at: Option<Instant>,
     /// The time at which the head began that is being received.
@@ -57,12 +59,19 @@ struct ConnectionState {
     is_pinned: bool,
 }
 
+impl ConnectionState {
+    fn is_between_requests(&self) -> bool {
+        !self.is_working && (self.head_since.is_none() || !self.has_begun)
+    }
+}
+
 impl ConnectionWatch {
     pub(crate) fn new(header_timeout: Duration) -> ConnectionWatch {
         let now = Instant::now();
         let phase = ConnectionState {
             is_working: false,
             is_receiving: false,
+            is_body_unread: false,
             stopped_at: None,
             head_since: Some(now),
             active_at: now,
@@ -77,8 +86,8 @@ impl ConnectionWatch {
     /// The time since which the connection is idle, if it may be closed to make room for others.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
         let phase = self.phase.lock();
-        let is_idle = !phase.is_working && (phase.head_since.is_none() || !phase.has_begun);
-        (is_idle && !phase.is_pinned && !self.is_asked_to_close()).then_some(phase.active_at)
+        let may_close = phase.is_between_requests() && !phase.is_pinned && !self.is_asked_to_close();
+        may_close.then_some(phase.active_at)
     }
 
     /// Asks the connection to close as soon as no request is open.
@@ -122,14 +131,26 @@ impl ConnectionWatch {
         let mut phase = self.phase.lock();
         phase.is_working = true;
         phase.is_receiving = has_body;
+        phase.is_body_unread = has_body;
         phase.head_since = None;
         let at = phase.active_at;
         (phase.asked_at.replace(at), at)
     }
 
-    /// The request is complete, or the rest of it will not be read.
+    /// The request is complete.
     pub(crate) fn received_all(&self) {
+        let mut phase = self.phase.lock();
+        phase.is_receiving = false;
+        phase.is_body_unread = false;
+    }
+
+    /// The rest of the request, if there is any, will not be read.
+    pub(crate) fn stop_receiving(&self) {
         self.phase.lock().is_receiving = false;
+    }
+
+    pub(crate) fn is_body_unread(&self) -> bool {
+        self.phase.lock().is_body_unread
     }
 
     pub(crate) fn stop(&self) {
@@ -144,8 +165,13 @@ impl ConnectionWatch {
         phase.active_at
     }
 
-    pub(crate) fn received(&self) {
+    pub(crate) fn received(&self, bytes: &[u8]) {
         let mut phase = self.phase.lock();
+        // Some clients send a blank line after a body (RFC 9112, 2.2). It begins no request.
+        if phase.is_between_requests() && bytes.iter().all(|byte| matches!(byte, b'\r' | b'\n')) {
+            return;
+        }
+
         phase.active_at = Instant::now();
         phase.has_begun = true;
         if !phase.is_working && phase.head_since.is_none() {
@@ -172,9 +198,9 @@ mod tests {
         let watch = ConnectionWatch::new(second);
         let left = || watch.deadline().map(|deadline| deadline - Instant::now());
         assert_eq!(left(), Some(second), "who connects has to say something");
-        watch.received();
+        watch.received(b"G");
         tokio::time::advance(second / 2).await;
-        watch.received();
+        watch.received(b"G");
         assert_eq!(left(), Some(second / 2), "a dribble gains no time");
         watch.work(true);
         assert_eq!(left(), None, "handlers limit themselves");
@@ -182,7 +208,9 @@ mod tests {
         watch.sent();
         tokio::time::advance(second * 60).await;
         assert_eq!(left(), Some(second * 60), "an idle connection stays");
-        watch.received();
+        watch.received(b"\r\n");
+        assert_eq!(left(), Some(second * 60), "a blank line is no request");
+        watch.received(b"G");
         assert_eq!(left(), Some(second), "the next head is hurried again");
     }
 
@@ -197,7 +225,7 @@ mod tests {
         assert_eq!(left(), None, "a request that arrived is answered");
         watch.rest();
         watch.sent();
-        watch.received();
+        watch.received(b"G");
         assert_eq!(left(), Some(HALF_REQUEST_GRACE), "half a head");
     }
 }

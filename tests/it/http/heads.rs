@@ -1,5 +1,5 @@
-//! What is not HTTP as RFC 9110 and 9112 have it is refused in the shape of all errors and changes nothing; what is
-//! HTTP, and unusual, is served. Raw sockets: no client library would send this.
+//! Malformed HTTP is rejected, ends its connection and changes nothing; unusual HTTP is served. The tests use
+//! raw sockets, because no client library would send this.
 
 use std::net::SocketAddr;
 
@@ -52,127 +52,207 @@ fn assert_refused(answer: &Raw, status: u16, error: &str, what: &str) -> Value {
     json
 }
 
-fn long_target() -> String {
-    format!("GET /read?key={} HTTP/1.1\r\nhost: x\r\n\r\n", "k".repeat(66_000))
+fn statuses(responses: &[Raw]) -> Vec<u16> {
+    responses.iter().map(|response| response.status).collect()
 }
 
-fn large_head() -> String {
-    format!("GET /health HTTP/1.1\r\nhost: x\r\nx: {}\r\n\r\n", "y".repeat(140_000))
+const BODY: &str = r#"{"key":"k","value":2}"#;
+const LENGTH: &str = "content-length: 21\r\n";
+const CHUNKED: &str = "transfer-encoding: chunked\r\n";
+const CHUNKS: &str = "15\r\n{\"key\":\"k\",\"value\":2}\r\n0\r\n\r\n";
+
+fn get(rest: &str) -> String {
+    format!("GET {rest}\r\n\r\n")
 }
 
-fn many_headers() -> String {
-    format!("GET /health HTTP/1.1\r\nhost: x\r\n{}\r\n", "x: y\r\n".repeat(100))
+fn write(headers: &str, body: &str) -> String {
+    format!("POST /write HTTP/1.1\r\nhost: x\r\n{JSON}{headers}\r\n{body}")
 }
 
-/// Heads that are refused: status, error, and words of the message.
-fn refused_heads() -> Vec<(String, u16, &'static str, &'static str)> {
-    const CODE: &str = "invalid_request";
-    let chunked = "transfer-encoding: chunked\r\n";
-    let write =
-        |headers: &str, body: &str| format!("POST /write HTTP/1.1\r\nhost: x\r\n{JSON}{headers}\r\n{body}");
-    let body = r#"{"key":"k","value":2}"#;
-    let chunks = format!("{:x}\r\n{body}\r\n0\r\n\r\n", body.len());
-    let length = format!("content-length: {}\r\n", body.len());
-    let get = |head: &str| format!("GET {head}\r\n\r\n");
-    vec![
-        // The first line.
-        ("hello\r\n\r\n".into(), 400, CODE, "line 1"),
-        ("\u{16}\u{3}\u{1}\r\n\r\n".into(), 400, CODE, "line 1"),
-        ("GET /health\r\n\r\n".into(), 400, CODE, "line 1"),
-        (get("/read?key=a b HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
-        (get(" /health HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
-        (get("/health HTTP/1.2\r\nhost: x"), 505, "http_version_not_supported", "HTTP/1.1"),
-        (get("/health HTTP/9.9\r\nhost: x"), 505, "http_version_not_supported", "HTTP/1.1"),
-        ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".into(), 505, "http_version_not_supported", "HTTP/1.1"),
-        (get("/health http/1.1\r\nhost: x"), 400, CODE, "line 1"),
-        (get("/health#part HTTP/1.1\r\nhost: x"), 400, CODE, "%23"),
-        (get("/read?key=a#b HTTP/1.1\r\nhost: x"), 400, CODE, "%23"),
-        (get("health HTTP/1.1\r\nhost: x"), 400, CODE, "target is malformed"),
-        (get("/read?key=a\u{7f} HTTP/1.1\r\nhost: x"), 400, CODE, "line 1"),
-        (get("/a<b> HTTP/1.1\r\nhost: x"), 400, CODE, "percent-encode"),
-        (get("/read?key=<> HTTP/1.1\r\nhost: x"), 400, CODE, "percent-encode"),
-        (long_target(), 414, "uri_too_long", "65534"),
-        (large_head(), 431, "head_too_large", "131072"),
-        (many_headers(), 431, "head_too_large", "100 headers"),
-        // Hosts.
-        (get("/health HTTP/1.1"), 400, CODE, "no host"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nHost: x"), 400, CODE, "two host"),
-        (get("/health HTTP/1.0\r\nhost: x\r\nHost: x"), 400, CODE, "two host"),
-        (get("/health HTTP/1.1\r\nhost: x, y"), 400, CODE, "host header is malformed"),
-        (get("/health HTTP/1.1\r\nhost: x/y"), 400, CODE, "host header is malformed"),
-        // Lines.
-        (get("/health HTTP/1.1\r\nhost: x\r\n y: z"), 400, CODE, "line 3: a header that is folded"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nx: y\r\n\tz"), 400, CODE, "line 4: a header that is folded"),
-        (get("/health HTTP/1.1\r\nhost : x"), 400, CODE, "line 2: there is white space before the colon"),
-        (get("/health HTTP/1.1\r\nhost: x\r\n: y"), 400, CODE, "line 3: a header's name"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nx(y): z"), 400, CODE, "line 3: a header's name"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nno colon"), 400, CODE, "line 3"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nx: a\0b"), 400, CODE, "line 3: a header's value"),
-        (get("/health HTTP/1.1\r\nhost: x\r\nx: a\rb: c"), 400, CODE, "line 3"),
-        ("GET /health HTTP/1.1\nhost: x\n\n".into(), 400, CODE, "LF alone"),
-        ("GET /health HTTP/1.1\r\nhost: x\n\r\n".into(), 400, CODE, "LF alone"),
-        ("GET /health HTTP/1.1\r\nhost: x\r\nx: y\n\r\n".into(), 400, CODE, "LF alone"),
-        ("GET /health HTTP/1.1\r\nhost: x\r\nx: y\nz: a\r\n\r\n".into(), 400, CODE, "LF alone"),
-        ("GET /health HTTP/1.1\r\nhost: x\r\n\n".into(), 400, CODE, "LF alone"),
-        // Where the body ends.
-        (write(&format!("{length}{chunked}"), &chunks), 400, CODE, "ambiguous"),
-        (write(&format!("{chunked}{length}"), &chunks), 400, CODE, "ambiguous"),
-        (write(&format!("{length}{length}"), body), 400, CODE, "two content-length"),
-        (write(&format!("{length}content-length: 5\r\n"), body), 400, CODE, "two content-length"),
-        (write("content-length: 21, 21\r\n", body), 400, CODE, "content-length is malformed"),
-        (write("content-length: +21\r\n", body), 400, CODE, "content-length is malformed"),
-        (write("content-length: -1\r\n", body), 400, CODE, "content-length is malformed"),
-        (write("content-length: 0x15\r\n", body), 400, CODE, "content-length is malformed"),
-        (write("content-length: \r\n", body), 400, CODE, "content-length is malformed"),
-        (write("content-length: 99999999999999999999\r\n", body), 400, CODE, "content-length is malformed"),
-        (write(&format!("{chunked}{chunked}"), &chunks), 400, CODE, "two transfer-encoding"),
-        (write("transfer-encoding: chunked, chunked\r\n", &chunks), 400, CODE, "chunked alone"),
-        (write("transfer-encoding: chunked, gzip\r\n", &chunks), 400, CODE, "chunked alone"),
-        (write("transfer-encoding: identity\r\n", body), 400, CODE, "chunked alone"),
-        (write("transfer-encoding: xchunked\r\n", &chunks), 400, CODE, "chunked alone"),
-        (write("transfer-encoding: \"chunked\"\r\n", &chunks), 400, CODE, "chunked alone"),
-        (write("transfer-encoding: \u{b}chunked\r\n", &chunks), 400, CODE, "line 4"),
-        (write("transfer-encoding : chunked\r\n", &chunks), 400, CODE, "white space before the colon"),
-        (write("transfer-encoding: gzip, chunked\r\n", &chunks), 501, "not_supported", "gzip"),
-        (
-            format!("POST /write HTTP/1.0\r\n{JSON}{chunked}\r\n{chunks}"),
-            400,
-            CODE,
-            "HTTP/1.0 has no transfer-encoding",
-        ),
-        (write(&format!("{length}expect: 200-ok\r\n"), body), 417, "expectation_failed", "100-continue"),
-        ("GET /health HTTP/1.1\r\nhost".into(), 400, CODE, "before the request's headers were complete"),
-    ]
+/// Sends a request alone, and then between a read and a write that must not be served. Returns its two
+/// responses.
+async fn rejections(cluster: &InProcess, request: &str) -> [Raw; 2] {
+    let what = &request[..request.len().min(120)];
+    let mut alone = answers(&exchange(cluster.addr(0), request.as_bytes(), false).await);
+    assert_eq!(alone.len(), 1, "{what:?}: {alone:?}");
+
+    let stream = get("/read?key=k HTTP/1.1\r\nhost: x") + request + &write(LENGTH, BODY);
+    let mut pipelined = answers(&exchange(cluster.addr(0), stream.as_bytes(), true).await);
+    assert_eq!(pipelined.len(), 2, "{what:?}: {pipelined:?}");
+    assert_eq!(pipelined[0].json()["value"], 1);
+    [alone.remove(0), pipelined.remove(1)]
 }
 
+/// Shows G1.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_malformed_head_gets_a_json_error_and_is_closed() {
+async fn what_cannot_be_parsed_gets_a_bare_400_and_is_closed() {
     let cluster = InProcess::start(1, 1).await;
     cluster.write("k", "1").await;
     let before = cluster.contents().await;
-    let good = "GET /read?key=k HTTP/1.1\r\nhost: x\r\n\r\n";
-    let smuggled = "GET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n";
-    for (head, status, error, words) in refused_heads() {
-        let what = &head[..head.len().min(120)];
-        // Alone; behind another request and before one more, which must not be heard.
-        let found = answers(&exchange(cluster.addr(0), head.as_bytes(), false).await);
-        assert_eq!(found.len(), 1, "{what:?}: {found:?}");
-        let json = assert_refused(&found[0], status, error, what);
-        assert!(json["message"].as_str().unwrap().contains(words), "{what:?}: {json}");
-        if words.contains("were complete") {
-            continue;
+
+    for request in [
+        "hello\r\n\r\n".into(),
+        // The start of a TLS handshake.
+        "\u{16}\u{3}\u{1}".into(),
+        get("/read?key=a b HTTP/1.1\r\nhost: x"),
+        get("/read?key=<> HTTP/1.1\r\nhost: x"),
+        get("/health HTTP/9.9\r\nhost: x"),
+        get("/health HTTP/1.1\r\nhost: x\r\nx: y\r\n folded"),
+        get("/health HTTP/1.1\r\nhost: x\r\nx: a\rb: c"),
+        // Where the body ends is unknown.
+        write(&format!("{LENGTH}content-length: 5\r\n"), BODY),
+        write("content-length: 21, 21\r\n", BODY),
+        write("content-length: +21\r\n", BODY),
+        write("content-length: 99999999999999999999\r\n", BODY),
+        write("transfer-encoding: chunked, gzip\r\n", CHUNKS),
+        write(&format!("{LENGTH}transfer-encoding: identity\r\n"), BODY),
+        write("transfer-encoding: xchunked\r\n", CHUNKS),
+        write("transfer-encoding : chunked\r\n", CHUNKS),
+        write(CHUNKED, CHUNKS).replace("HTTP/1.1", "HTTP/1.0"),
+    ] {
+        for response in rejections(&cluster, &request).await {
+            assert_eq!((response.status, &*response.body), (400, ""), "{request:?}");
         }
-        let stream = format!("{good}{head}{smuggled}");
-        let found = answers(&exchange(cluster.addr(0), stream.as_bytes(), true).await);
-        assert_eq!(found.len(), 2, "{what:?}: {found:?}");
-        assert_eq!(found[0].json()["value"], 1);
-        assert_refused(&found[1], status, error, what);
     }
-    assert_eq!(cluster.contents().await, before, "a refused head changed something");
-    let request = b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let metrics = String::from_utf8(exchange(cluster.addr(0), request, true).await).unwrap();
-    let count = "quorate_http_requests_total{route=\"other\",code=\"414\"} 2";
-    assert!(metrics.contains(count), "each is counted: {metrics}");
+    let broken_off = write(LENGTH, "");
+    assert_eq!(exchange(cluster.addr(0), broken_off.trim_end().as_bytes(), false).await, b"");
+
+    assert_eq!(cluster.contents().await, before);
+    cluster.stop_all().await;
+}
+
+/// Shows G1.
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_hosts_codings_and_expectations_get_a_json_error_and_are_closed() {
+    const INVALID: &str = "invalid_request";
+    let cluster = InProcess::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let before = cluster.contents().await;
+
+    for (request, status, error, words) in [
+        (get("/health HTTP/1.1"), 400, INVALID, "no host"),
+        (get("/health HTTP/1.1\r\nhost: x\r\nHost: x"), 400, INVALID, "two host"),
+        (get("/health HTTP/1.0\r\nhost: x\r\nHost: x"), 400, INVALID, "two host"),
+        (get("/health HTTP/1.1\r\nhost: x, y"), 400, INVALID, "host header is malformed"),
+        (get("/health HTTP/1.1\r\nhost: x/y"), 400, INVALID, "host header is malformed"),
+        (write("transfer-encoding: gzip, chunked\r\n", CHUNKS), 501, "not_supported", "chunked alone"),
+        (
+            write(&format!("transfer-encoding: gzip\r\n{CHUNKED}"), CHUNKS),
+            501,
+            "not_supported",
+            "chunked alone",
+        ),
+        (write(&CHUNKED.repeat(2), CHUNKS), 501, "not_supported", "chunked alone"),
+        (write(&format!("{LENGTH}expect: 200-ok\r\n"), BODY), 417, "expectation_failed", "100-continue"),
+    ] {
+        for response in rejections(&cluster, &request).await {
+            let json = assert_refused(&response, status, error, &request);
+            assert!(json["message"].as_str().unwrap().contains(words), "{request:?}: {json}");
+        }
+    }
+
+    assert_eq!(cluster.contents().await, before);
+    cluster.stop_all().await;
+}
+
+/// Shows G2.
+#[tokio::test(flavor = "multi_thread")]
+async fn urls_and_headers_have_their_documented_limits() {
+    let cluster = InProcess::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let with_url = |bytes: usize| get(&format!("{:&<bytes$} HTTP/1.1\r\nhost: x", "/read?key=k"));
+    let with_headers =
+        |count: usize| get(&format!("/health HTTP/1.1\r\nhost: x{}", "\r\nx: y".repeat(count - 1)));
+    let with_size = |bytes: usize| {
+        let start = "/health HTTP/1.1\r\nhost: x\r\nx: ";
+        get(&format!("{start}{}", "y".repeat(bytes - get(start).len())))
+    };
+
+    for (largest, too_large, status) in [
+        (with_url(65_534), with_url(65_535), 414),
+        (with_headers(100), with_headers(101), 431),
+        (with_size(128 << 10), with_size((128 << 10) + 1), 431),
+    ] {
+        assert_eq!(raw(cluster.addr(0), largest.as_bytes()).await.status, 200, "just below {status}");
+        assert_eq!(statuses(&rejections(&cluster, &too_large).await), [status; 2]);
+    }
+    cluster.stop_all().await;
+}
+
+/// A proxy that goes by `content-length` takes the second request for a part of the first one's body.
+/// Shows G1.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_request_is_smuggled_with_both_length_headers() {
+    let cluster = InProcess::start(1, 1).await;
+    let smuggled = write(LENGTH, r#"{"key":"s","value":3}"#);
+    let body = format!("{CHUNKS}{smuggled}");
+
+    // The short length is that of the first chunk's size line.
+    for length in [body.len(), 4] {
+        let length = format!("content-length: {length}\r\n");
+        for headers in [format!("{length}{CHUNKED}"), format!("{CHUNKED}{length}")] {
+            let found = answers(&exchange(cluster.addr(0), write(&headers, &body).as_bytes(), true).await);
+            assert_eq!(statuses(&found), [200], "{headers:?}");
+            assert_eq!(found[0].json()["value"], 2);
+            assert_eq!(found[0].header("connection"), Some("close"));
+        }
+    }
+
+    assert_eq!(cluster.get(0, "/read?key=s").await.0, 404);
+    cluster.stop_all().await;
+}
+
+/// Most clients send all of a request before they read, and report a reset instead of the response.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_is_still_sending_can_read_its_rejection() {
+    let token = |config: &mut quorate::config::Config| config.cluster_token = Some("s3cret".into());
+    let cluster = InProcess::tuned(1, 1, token).await;
+    // More than the kernel's buffers hold, so sending ends only if the node reads on.
+    let upload = vec![b'y'; 8 << 20];
+    let length = format!("content-length: {}\r\n", upload.len());
+    // With `expect`, the handler reads nothing of a body that it rejects.
+    let unread = write(&format!("{length}expect: 100-continue\r\n"), "");
+
+    for (start, status) in [
+        (write(&length, ""), 413),
+        (unread.clone(), 413),
+        (unread.replace("/write", "/peek"), 401),
+        (write(&format!("{length}no colon\r\n"), ""), 400),
+        (write(CHUNKED, "no size\r\n"), 400),
+        ("GET /health HTTP/1.1\r\nx: ".into(), 431),
+    ] {
+        let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+        stream.write_all(start.as_bytes()).await.unwrap();
+        stream.write_all(&upload).await.unwrap_or_else(|error| panic!("{start:?}: {error}"));
+        assert_eq!(read_answer(&mut stream).await.status, status, "{start:?}");
+    }
+
+    // One that never stops does not keep its slot.
+    let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+    let endless = async {
+        while stream.write_all(b"no request\r\n\r\n").await.is_ok() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIME_LIMIT, endless).await.expect("the connection is closed in time");
+    cluster.stop_all().await;
+}
+
+/// To notice a departing client, the node reads a byte ahead during a long poll.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_arrives_during_a_long_poll_is_served_after_it() {
+    let cluster = InProcess::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
+    let requests = get("/health HTTP/1.1\r\nhost: x") + &get("/watch?key=k&wait=500ms HTTP/1.1\r\nhost: x");
+    stream.write_all(requests.as_bytes()).await.unwrap();
+    // The first response shows that the node has read both.
+    stream.read_exact(&mut [0; 12]).await.unwrap();
+
+    stream.write_all(get("/read?key=k HTTP/1.1\r\nhost: x\r\nconnection: close").as_bytes()).await.unwrap();
+    let mut rest = String::new();
+    tokio::time::timeout(TIME_LIMIT, stream.read_to_string(&mut rest)).await.unwrap().unwrap();
+    assert_eq!(rest.matches("HTTP/1.1 200 OK\r\n").count(), 2, "{rest}");
     cluster.stop_all().await;
 }
 
@@ -184,7 +264,7 @@ async fn a_refused_head_is_answered_after_earlier_requests() {
         cluster.write(&format!("k{key}"), &format!("\"{text}\"")).await;
     }
     let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
-    stream.write_all(b"GET /data HTTP/1.1\r\nhost: x\r\n\r\nHEAD /data HTTP/1.1\r\n\r\n").await.unwrap();
+    stream.write_all(b"GET /data HTTP/1.1\r\nhost: x\r\n\r\nno request\r\n\r\n").await.unwrap();
     let mut bytes = Vec::new();
     tokio::time::timeout(TIME_LIMIT, stream.read_to_end(&mut bytes)).await.unwrap().unwrap();
     let text = String::from_utf8(bytes).unwrap();
@@ -219,9 +299,7 @@ async fn a_refused_head_is_answered_after_earlier_requests() {
         let (_, read) = tokio::join!(send, reader.read_to_end(&mut bytes));
         read.unwrap();
         let found = answers(&bytes);
-        let statuses: Vec<u16> = found.iter().map(|answer| answer.status).collect();
-        assert_eq!(statuses, [200, 200, 400], "{size}: {found:?}");
-        assert_refused(&found[2], 400, "invalid_request", "in pieces");
+        assert_eq!(statuses(&found), [200, 200, 400], "{size}: {found:?}");
     }
     cluster.stop_all().await;
 }
@@ -263,6 +341,7 @@ async fn what_is_unusual_and_allowed_is_served() {
     let addr = cluster.addr(0);
     for request in [
         "\r\nGET /health HTTP/1.1\r\nhost: x\r\n\r\n",
+        "GET /health HTTP/1.1\nhost: x\n\n",
         "GET http://x:1/read?key=k HTTP/1.1\r\nhost: y\r\n\r\n",
         "GET /read?key=k HTTP/1.1\r\nHOST:x\r\nX:\r\nx-y: \t z \t\r\n\r\n",
         "GET /read?key=k HTTP/1.1\r\nhost:\r\n\r\n",
@@ -273,17 +352,21 @@ async fn what_is_unusual_and_allowed_is_served() {
         let answer = raw(addr, request.as_bytes()).await;
         assert_eq!(answer.status, 200, "{request:?}: {answer:?}");
     }
-    // A byte that should have been percent-encoded: served or refused, never a bare status.
-    for key in ["a\"b{c}ü", "a\"b{c}%C3%BC", "a%22b{c}%C3%BC", "a%22b%7Bc%7Dü"] {
-        let answer = raw(addr, format!("GET /read?key={key} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).await;
-        let json = answer.json();
-        assert!(answer.status == 200 || answer.status == 400 && json["node_id"] == "leader", "{answer:?}");
+    // curl sends these bytes as they were typed.
+    for (target, status) in [
+        ("/read?key=a%22b{c}ü", 200),
+        ("/read?key=a%22b%7Bc%7D%C3%BC", 200),
+        ("/kv/a\"b{c}ü", 200),
+        ("/read?key=a\"b{c}ü", 400),
+    ] {
+        let answer = raw(addr, get(&format!("{target} HTTP/1.1\r\nhost: x")).as_bytes()).await;
+        assert_eq!(answer.status, status, "{target}: {answer:?}");
     }
-    let answer = raw(addr, b"GET /read?key=\xff HTTP/1.1\r\nhost: x\r\n\r\n").await;
-    assert_refused(&answer, 400, "invalid_request", "no UTF-8");
+    assert_eq!(raw(addr, b"GET /read?key=\xff HTTP/1.1\r\nhost: x\r\n\r\n").await.status, 400);
     for (request, status) in [
         ("OPTIONS * HTTP/1.1\r\nhost: x\r\n\r\n", 404),
         ("CONNECT x:80 HTTP/1.1\r\nhost: x\r\n\r\n", 404),
+        ("GET health HTTP/1.1\r\nhost: x\r\n\r\n", 404),
         ("TRACE /health HTTP/1.1\r\nhost: x\r\n\r\n", 405),
         ("OPTIONS /write HTTP/1.1\r\nhost: x\r\n\r\n", 405),
     ] {
@@ -307,7 +390,7 @@ async fn a_blank_line_after_a_body_is_no_request() {
     for blank in ["\r\n", "\n", "\r\n\r\n"] {
         let found =
             answers(&exchange(cluster.addr(0), format!("{write}{blank}").repeat(2).as_bytes(), false).await);
-        assert_eq!(found.iter().map(|answer| answer.status).collect::<Vec<_>>(), [200, 200], "{blank:?}");
+        assert_eq!(statuses(&found), [200, 200], "{blank:?}");
     }
     cluster.stop_all().await;
 }

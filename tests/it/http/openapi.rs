@@ -13,7 +13,7 @@ use crate::support::processes::{Cluster, Process, TIME_LIMIT, TOKEN, until};
 const METHODS: [&str; 4] = ["get", "post", "put", "delete"];
 const RELAY: &str = "/api/nodes/{node_id}/{path}";
 /// What any request may meet before it is known which operation it asks for.
-const OF_ANY_REQUEST: [u16; 8] = [400, 404, 405, 414, 417, 431, 501, 505];
+const OF_ANY_REQUEST: [u16; 5] = [400, 404, 405, 417, 501];
 
 /// Answers that are no JSON, or a JSON text a line.
 const OF_OTHER_KINDS: [(&str, &str); 8] = [
