@@ -2,9 +2,8 @@
 # Puts the known bugs of tests/mutants.toml back, one at a time, and shows which test catches each. Exits with 1 if one is
 # not caught or does not compile.
 #
-#   scripts/mutants.sh               all of them
-#   scripts/mutants.sh ID…           only these
-#   scripts/mutants.sh --part 1/4    the first quarter
+#   scripts/mutants.sh        all of them
+#   scripts/mutants.sh ID…    only these
 #
 # Everything happens in target/mutants, which is kept: the next run builds only what has changed.
 set -euo pipefail

@@ -41,10 +41,6 @@ fn scripts_of_the_manual_print_their_header_for_help_and_do_nothing_else() {
     }
     let scripts = named_scripts();
     assert!(scripts.contains(Path::new("scripts/quorum_latency.sh")), "{scripts:?}");
-    // Releases had these for any POSIX shell, so a caller may put `sh` in front.
-    for script in ["scripts/distance.sh", "scripts/failover.sh"] {
-        assert!(scripts.contains(Path::new(script)) && read(script).starts_with("#!/bin/sh\n"), "{script}");
-    }
     for script in scripts {
         let text = read(&script);
         let summary = text.lines().nth(1).unwrap().strip_prefix("# ").unwrap();

@@ -113,12 +113,18 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
         Ok(mutants) => mutants,
         Err(problem) => return vec![problem],
     };
-    let (sources, mut ids, mut problems) = (sources(root), BTreeSet::new(), Vec::new());
+    let sources = sources(root);
+    let mut ids = BTreeSet::new();
+    let mut attacked = BTreeSet::new();
+    let mut problems = Vec::new();
     let invariants = fs::read_to_string(root.join("docs/architecture/5-invariants.md")).unwrap();
     for Mutant { id, invariant, description, caught_by, edit } in &mutants {
         let mut report = |what: &str| problems.push(format!("{id}: {what}"));
         if !ids.insert(id) {
             report("the id is used twice");
+        }
+        if !attacked.insert(invariant) {
+            report(&format!("{invariant} has a mutant already: a further bug needs only a regression test"));
         }
         if id.is_empty() || !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
             report("an id is made of small letters, digits and hyphens");

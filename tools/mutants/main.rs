@@ -1,7 +1,7 @@
 //! Known bugs, put back one at a time to show that a test catches each of them.
 //!
 //! `tests/mutants.toml` lists them as edits of the sources ([`list`]). All of them are compiled into one copy of the tree,
-//! each behind a switch ([`switch`]), so that a few hundred runs of tests need one build ([`run`]).
+//! each behind a switch ([`switch`]), so that all their tests need one build ([`run`]).
 //!
 //! `scripts/mutants.sh` runs them; every `cargo test` checks that the list still fits the sources.
 
@@ -10,7 +10,6 @@
 use std::path::Path;
 
 mod list;
-mod numbered;
 mod run;
 mod switch;
 

@@ -22,7 +22,7 @@ const TARGET_MAX: Duration = Duration::from_secs(1_200);
 /// Stands for none of the mutants, whose ids all differ from it.
 const NO_MUTANT: &str = "no-mutant";
 
-/// Runs the mutants that the arguments select: ids, or `--part 1/4`, or all. The error sums up what went wrong.
+/// Runs the mutants that the arguments select: ids, or all. The error sums up what went wrong.
 pub(crate) fn run(root: &Path, arguments: &str) -> Result<(), String> {
     let mutants = select(list::read(root)?, arguments)?;
     let work = root.join("target/mutants");
@@ -72,14 +72,6 @@ fn row(id: &str, what: &str, started: Instant) {
 
 fn select(mutants: Vec<Mutant>, arguments: &str) -> Result<Vec<Mutant>, String> {
     let wanted: Vec<&str> = arguments.split_whitespace().collect();
-    if let ["--part", part] = wanted[..] {
-        let numbers = part.split_once('/').and_then(|(nth, of)| Some((nth.parse().ok()?, of.parse().ok()?)));
-        let Some((nth, of)) = numbers.filter(|(nth, of): &(usize, usize)| (1..=*of).contains(nth)) else {
-            return Err(format!("--part {part}: write it as 1/4, the first of four"));
-        };
-        let range = mutants.len() * (nth - 1) / of..mutants.len() * nth / of;
-        return Ok(mutants[range].to_vec());
-    }
     if let Some(unknown) = wanted.iter().find(|id| mutants.iter().all(|mutant| mutant.id != **id)) {
         return Err(format!("there is no mutant {unknown} in tests/mutants.toml"));
     }
