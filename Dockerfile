@@ -9,7 +9,6 @@ WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo/config.toml .cargo/
 # Cargo reads the manifest of every workspace member, even of those that it does not build.
-COPY benches/Cargo.toml benches/
 COPY clients/rust/Cargo.toml clients/rust/
 COPY fuzz/Cargo.toml fuzz/
 COPY tests/judge/Cargo.toml tests/judge/

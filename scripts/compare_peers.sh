@@ -1,50 +1,32 @@
 #!/usr/bin/env bash
-# Compares this project with others in one run: quorum mode with Valkey, a bare axum handler and the plain way to
-# replicate; raft mode with etcd, both with fsync.
+# Measures the figures of docs/bench.md in one run: quorum mode compared with Valkey, and raft mode with etcd.
 #
-#   scripts/compare_peers.sh                         all rows of both modes, three times: about twenty minutes
 #   scripts/compare_peers.sh page --markdown docs/bench.md   every figure of that page: about half an hour
 #   scripts/compare_peers.sh page --pgo BINARY       the same, with the binary of scripts/pgo.sh too: about an hour
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
-#   scripts/compare_peers.sh compare                 quorum mode alone
-#   scripts/compare_peers.sh raft                    raft mode alone
-#   scripts/compare_peers.sh growth|scale            one half of scripts/how_cost_grows.sh
-#   scripts/compare_peers.sh compare --peers quorate,bare    not Valkey, so nothing is installed
-#   scripts/measure.sh compare --help                builds the measuring program, and lists all its options
+#   scripts/compare_peers.sh page --peers quorate,raft       neither Valkey nor etcd, so nothing is installed
+#   scripts/measure.sh page --help                   builds the measuring program, and lists all its options
 #
-# Installs the systems that are to be measured and are missing. Valkey (with micromamba) and the etcd of Debian unstable go
-# into the target directory. Redis, and etcd if that one does not run here, are installed with apt-get, without letting their
-# services start, and stay installed. VALKEY_BIN and ETCD_BIN name other servers. Builds, measures on loopback alone, prints
-# tables, and leaves no process behind. docs/bench.md has the method.
+# Installs the systems that are to be measured and are missing. Valkey (with micromamba) and the etcd of Debian
+# unstable go into the target directory. If that etcd does not run here, the system's is installed with apt-get,
+# without letting its service start, and stays installed. VALKEY_BIN and ETCD_BIN name other servers. Builds,
+# measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
 cd "$(dirname "$0")/.."
 
-modes=(compare raft)
-case "${1:-}" in
-    page | compare | raft | growth | scale)
-        modes=("$1")
-        shift
-        ;;
-    *)
-        # They name what only one of the modes has.
-        case " $* " in
-            *" --peers"* | *" --rows"* | *" --out"* | *" --list "*)
-                echo "say which first: scripts/compare_peers.sh compare|raft $*" >&2
-                exit 2
-                ;;
-        esac
-        ;;
-esac
+if [ "${1:-}" != page ]; then
+    echo "usage: scripts/compare_peers.sh page [OPTION…]; --help has examples" >&2
+    exit 2
+fi
 
-# wants SYSTEM MODES OPTIONS: whether this run measures that system, which belongs to those modes (a|b).
+# wants SYSTEM OPTIONS: whether this run measures that system.
 wants() {
-    local system=$1 of_modes=$2
-    shift 2
-    [[ "${modes[*]}" =~ $of_modes ]] || return 1
+    local system=$1
+    shift
     case " $* " in
-        *" --list "* | *" --report-only "*) false ;;
+        *" --list "*) false ;;
         *" --peers"*) case " $* " in *"$system"*) true ;; *) false ;; esac ;;
         *) true ;;
     esac
@@ -70,14 +52,11 @@ install() {
 
 valkey_version=9.1.0
 valkey=${CARGO_TARGET_DIR:-target}/valkey
-if wants valkey 'page|compare|growth|scale' "$@" && [ -z "${VALKEY_BIN:-}" ] &&
+if wants valkey "$@" && [ -z "${VALKEY_BIN:-}" ] &&
     [[ $("$valkey/bin/valkey-server" --version 2>/dev/null) != *"v=$valkey_version "* ]]; then
     if command -v micromamba >/dev/null; then
         micromamba create --quiet --yes --prefix "$(realpath --canonicalize-missing "$valkey")" \
             --channel conda-forge "valkey-server=$valkey_version"
-    elif [[ " $* " != *" --peers"* && ${modes[0]} != page ]]; then
-        echo "there is no micromamba to install Valkey with: Redis takes its place" >&2
-        set -- "$@" --peers quorate,redis,bare,plain,raft,etcd,etcd-grpc
     else
         echo "Valkey is missing: install micromamba, or set VALKEY_BIN" >&2
         exit 2
@@ -98,21 +77,14 @@ unpack_etcd() (
 )
 
 etcd=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/etcd")
-if wants etcd 'page|raft|scale' "$@" && [ -z "${ETCD_BIN:-}" ] && ! "$etcd/usr/bin/etcd" --version &>/dev/null &&
+if wants etcd "$@" && [ -z "${ETCD_BIN:-}" ] && ! "$etcd/usr/bin/etcd" --version &>/dev/null &&
     ! { unpack_etcd "$etcd" && "$etcd/usr/bin/etcd" --version >/dev/null; }; then
     echo "the etcd of Debian unstable is not available here: this system's takes its place" >&2
     rm -f "$etcd/usr/bin/etcd"
 fi
 
-missing=()
-if [[ " $* " == *" --peers"* ]] && wants redis 'page|compare|growth|scale' "$@" &&
-    ! command -v redis-server >/dev/null; then missing+=(redis-server); fi
-if wants etcd 'page|raft|scale' "$@" && [ ! -x "$etcd/usr/bin/etcd" ] &&
-    ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then missing+=(etcd-server); fi
-if [ ${#missing[@]} -gt 0 ]; then
+if wants etcd "$@" && [ ! -x "$etcd/usr/bin/etcd" ] && ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then
     # In a shell of its own, so that what it does at its end is done before the measuring begins.
-    (install "${missing[@]}")
+    (install etcd-server)
 fi
-for mode in "${modes[@]}"; do
-    scripts/measure.sh "$mode" "$@"
-done
+exec scripts/measure.sh "$@"

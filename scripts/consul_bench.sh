@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Compares three raft members with three Consul servers through Consul's KV API, both with fsync, on loopback: writes,
-# consistent reads, writes while blocking queries wait for other keys, many writers of one key, many locks of one session,
-# and memory. Takes about four minutes.
+# consistent reads, writes while blocking queries wait for other keys, and memory. Takes about three minutes.
 #
 #   scripts/consul_bench.sh target/release/quorate
 #   scripts/consul_bench.sh target/debug/quorate --keys 1000 --seconds 1

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Builds what is measured and what measures it, and runs the latter: scripts/measure.sh MODE [options].
-# `--quorate BINARY` measures a program that is already built. MEASURE_BIN names a kit that is, with `plain` in its directory.
+# Builds what is measured and what measures it, and runs the latter: scripts/measure.sh page|failover [options].
+# `--quorate BINARY` measures a program that is already built. MEASURE_BIN names a kit that is.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 if [[ " $* " != *" --quorate"* ]]; then
-    # The program by itself: built together with the examples it would get the features that only tests need.
+    # The program by itself: built together with the example it would get the features that only tests need.
     cargo build --quiet --release --bin quorate
     if [[ " $* " != *" --commit"* ]]; then
         commit=$(git rev-parse --short=10 HEAD 2>/dev/null || echo unknown)
@@ -14,7 +14,7 @@ if [[ " $* " != *" --quorate"* ]]; then
     fi
     set -- "$@" --quorate "${CARGO_TARGET_DIR:-target}/release/quorate"
 fi
-[ -n "${MEASURE_BIN:-}" ] || cargo build --quiet --release --example measure --example plain
+[ -n "${MEASURE_BIN:-}" ] || cargo build --quiet --release --example measure
 
 valkey=${CARGO_TARGET_DIR:-target}/valkey/bin/valkey-server
 if [ -x "$valkey" ]; then export VALKEY_BIN=${VALKEY_BIN:-$valkey}; fi

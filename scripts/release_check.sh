@@ -16,7 +16,7 @@ cd "$(dirname "$0")/.."
 need_program() {
   if [ -n "${QUORATE_BIN:-}" ]; then return; fi
   # With an example, cargo selects the same features as for the tests, so all parts share one build of the library.
-  cargo build --quiet --locked --release --bin quorate --example plain
+  cargo build --quiet --locked --release --bin quorate --example measure
   export QUORATE_BIN=$target/release/quorate
 }
 
@@ -74,15 +74,9 @@ part_consul() {
 # Shows that the measuring kit still works with the program. The runs are too short for their figures to count.
 part_measure() {
   need_program
-  cargo build --quiet --locked --release --example measure --example plain
-  local measure=("$target/release/examples/measure" --quorate "$QUORATE_BIN" --repetitions 1 --seconds 0.2
-    --warm-up 0.1 --out "$target/release_check.jsonl")
-  "${measure[@]}" compare --peers quorate,bare,plain --rows write-64,delay-64,read-64
-  "${measure[@]}" raft --peers raft --rows write-64-3,linear-follower,local-1
-  "${measure[@]}" growth --peers quorate --rows clients-1024,values-65536,slow
-  "${measure[@]}" scale --peers quorate,raft --keys 10000
-  "${measure[@]}" truth --delays 1
-  "${measure[@]}" page --peers quorate,bare,plain,raft --keys 10000 --age 10000
+  cargo build --quiet --locked --release --example measure
+  "$target/release/examples/measure" page --quorate "$QUORATE_BIN" --peers quorate,raft \
+    --repetitions 1 --seconds 0.2 --warm-up 0.1 --keys 10000 --age 10000
 }
 
 # The leader's instructions per read and write stay within their budgets.

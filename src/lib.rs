@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! 5  main · cli            serve · cluster · bench · commands for people
-//!    internals             for fuzz targets and micro-benchmarks; a cargo feature, off by default
+//!    internals             for fuzz targets; a cargo feature, off by default
 //! 4  bench                 measures a cluster as its clients see it; a cargo feature
 //!    node                  composition root: builds store, replication and router; owns every task; start and stop
 //! 3  http          [axum]  routes <-> calls; the only place that knows status codes

@@ -1,4 +1,4 @@
-//! Entry points for fuzz targets and micro-benchmarks: the parsers of what clients send. None may panic, and what they accept must
+//! Entry points for fuzz targets: the parsers of what clients send. None may panic, and what they accept must
 //! be what they say it is.
 
 use serde::de::IgnoredAny;
@@ -8,11 +8,6 @@ use super::codec::json::{Bounds, WriteBody, parse_op, parse_recover, parse_strin
 use super::codec::query::Query;
 
 const BOUNDS: Bounds = Bounds { depth_max: 128, number_chars_max: 1000 };
-
-/// Returns true if this is the body of a write.
-pub fn is_write(body: &[u8]) -> bool {
-    WriteBody::parse(body, 1024, BOUNDS).is_ok()
-}
 
 /// The body of a request.
 pub fn json(body: &[u8]) {

@@ -102,7 +102,7 @@ fn only_the_product_has_a_binary() {
     assert_eq!(Vec::from_iter(binaries), ["quorate"]);
 
     // It also finds packages outside the workspace.
-    let nested = ["benches", "clients", "contrib", "examples", "fuzz", "scripts", "tests", "tools", "ui"];
+    let nested = ["clients", "contrib", "examples", "fuzz", "scripts", "tests", "tools", "ui"];
     let mut manifests =
         nested.iter().flat_map(|directory| files(directory, "")).filter(|path| path.ends_with("Cargo.toml"));
     let is_member = |path: &Path| {

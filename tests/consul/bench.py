@@ -16,7 +16,6 @@ from cluster import Cluster, http, run, until
 from servers import consul_servers, get, output
 
 CLIENTS, BLOCKING_QUERIES, VALUE_BYTES, ROUNDS = 64, 1000, 100, 3
-HOT_CLIENTS, LOCKS = 400, 3200
 
 # Each write has a new value, because both stores skip one that changes nothing.
 LOAD = """
@@ -33,20 +32,6 @@ function request()
 end
 """
 
-# Half of the requests read the key's index, and the others swap on the newest one that any client has read.
-SWAPS = """
-local index, count, run = 0, 0
-function init(arguments) run = arguments[4] end
-function request()
-  count = count + 1
-  if count % 2 == 0 then return wrk.format("GET", "/v1/kv/key/0") end
-  return wrk.format("PUT", "/v1/kv/key/0?cas=" .. index, nil, run .. "-" .. count)
-end
-function response(status, headers, body)
-  index = math.max(index, tonumber(body:match('"ModifyIndex":(%d+)')) or 0)
-end
-"""
-
 
 def fill(leader, prefix, count):
     value = base64.b64encode(b"x" * VALUE_BYTES).decode()
@@ -58,19 +43,6 @@ def fill(leader, prefix, count):
 
 def resident_mib(node):
     return int(re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) / 1024
-
-
-def written_kib(node):
-    return int(re.search(r"\bwrite_bytes:\s*(\d+)", Path(f"/proc/{node.process.pid}/io").read_text())[1]) / 1024
-
-
-def locks_of_one_session(leader):
-    """The locks per second that one client takes, and the KiB that each makes the leader write to its disk."""
-    session = http.put(f"{leader.url}/v1/session/create").json()["ID"]
-    began, written = time.monotonic(), written_kib(leader)
-    for nth in range(LOCKS):
-        assert http.put(f"{leader.url}/v1/kv/locks/{nth:030}?acquire={session}").json() is True
-    return LOCKS / (time.monotonic() - began), (written_kib(leader) - written) / LOCKS
 
 
 @contextmanager
@@ -91,15 +63,14 @@ def blocking_queries(leader):
 
 
 def measure(directory, nodes, leader, options):
-    def rate(method, node=leader, clients=CLIENTS, keys=options.keys, script="load.lua"):
-        load = [method, str(keys), str(VALUE_BYTES), str(time.monotonic_ns())]
-        wrk = ["wrk", "-t1", f"-c{clients}", f"-d{options.seconds}s", "--timeout=10s", "-s", script, node.url]
+    def rate(method):
+        load = [method, str(options.keys), str(VALUE_BYTES), str(time.monotonic_ns())]
+        wrk = ["wrk", "-t1", f"-c{CLIENTS}", f"-d{options.seconds}s", "--timeout=10s", "-s", "load.lua", leader.url]
         report = output(directory, *wrk, "--", *load).decode()
         assert "Non-2xx" not in report and "Socket errors" not in report, report
         return float(re.search(r"Requests/sec:\s*(\S+)", report)[1])
 
     (directory / "load.lua").write_text(LOAD)
-    (directory / "swaps.lua").write_text(SWAPS)
     fill(leader, "key/", options.keys)
     for node in nodes:
         until(lambda node=node: get(f"{node.url}/v1/kv/key/{options.keys - 1}?stale"))
@@ -111,18 +82,10 @@ def measure(directory, nodes, leader, options):
         with blocking_queries(leader):
             rounds.append((writes, reads, rate("PUT")))
     writes, reads, watched = zip(*rounds, strict=True)
-    hot = {"node": next(node for node in nodes if node is not leader), "clients": HOT_CLIENTS, "keys": 1}
-    sets, swaps = ([rate("PUT", script=script, **hot) for _ in range(ROUNDS)] for script in ("load.lua", "swaps.lua"))
-    locks, lock_kib = locks_of_one_session(leader)
     return {
         "writes/s": writes,
         "consistent reads/s": reads,
         f"writes/s with {BLOCKING_QUERIES:,} blocking queries": watched,
-        "the same, in % of writes/s": [100 * slowed / free for slowed, free in zip(watched, writes, strict=True)],
-        f"writes/s of one key, {HOT_CLIENTS} clients at a follower": sets,
-        "the same with cas, attempts/s": [requests / 2 for requests in swaps],
-        f"locks/s of one client, {LOCKS:,} in one session": [locks],
-        "KiB on the leader's disk for each": [lock_kib],
         f"resident MiB per node with {options.keys:,} keys": [memory],
     }
 

@@ -4,7 +4,6 @@
 
 use std::io::{Error, Result};
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use quorate::bench::load::parse_http;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,46 +27,18 @@ impl Client {
         Ok(Client { peer, stream })
     }
 
-    /// Writes a key, and returns its version. With a time to live, etcd needs a lease, which is asked for first and lasts whole seconds.
-    pub(super) async fn write(&mut self, key: &str, value: &str, ttl: Option<Duration>) -> Result<u64> {
-        let mut body = format!(r#"{{"key":"{key}","value":"{value}""#);
-        let (path, mark) = match (self.peer, ttl) {
-            (Peer::Etcd, None) => ("/v3/kv/put".to_owned(), REVISION),
-            (Peer::Etcd, Some(ttl)) => {
-                let seconds = ttl.as_secs_f64().ceil().max(1.0);
-                let granted = self.post("/v3/lease/grant", &format!(r#"{{"TTL":"{seconds}"}}"#)).await?;
-                body += &format!(r#","lease":"{}""#, number_after(&granted, r#""ID":""#)?);
-                ("/v3/kv/put".to_owned(), REVISION)
-            }
-            (_, None) => ("/write".to_owned(), VERSION),
-            (_, Some(ttl)) => (format!("/write?ttl={}ms", ttl.as_millis()), VERSION),
-        };
-        number_after(&self.post(&path, &(body + "}")).await?, mark)
-    }
-
-    /// Keys that begin with these four characters.
-    pub(super) async fn count(&mut self, prefix: &str) -> Result<u64> {
-        if self.peer != Peer::Etcd {
-            let path = format!("/data?count_only=true&prefix={prefix}");
-            return number_after(&self.send("GET", &path, "").await?, r#""count":"#);
-        }
-        // The next prefix, in the order of base64 as in that of texts.
-        let next: String =
-            prefix[..3].chars().chain(prefix[3..].chars().map(|last| (last as u8 + 1).into())).collect();
-        let body = format!(r#"{{"key":"{prefix}","range_end":"{next}","count_only":true}}"#);
-        let answer = self.post("/v3/kv/range", &body).await?;
-        // It leaves out what is 0.
-        Ok(number_after(&answer, r#""count":""#).unwrap_or(0))
-    }
-
-    async fn post(&mut self, path: &str, body: &str) -> Result<String> {
-        self.send("POST", path, body).await
+    /// Writes a key, and returns its version.
+    pub(super) async fn write(&mut self, key: &str, value: &str) -> Result<u64> {
+        let (path, mark) =
+            if self.peer == Peer::Etcd { ("/v3/kv/put", REVISION) } else { ("/write", VERSION) };
+        let body = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
+        number_after(&self.post(path, &body).await?, mark)
     }
 
     /// Returns the body of an answer that says yes.
-    async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<String> {
+    async fn post(&mut self, path: &str, body: &str) -> Result<String> {
         let request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
         );
         self.stream.write_all(request.as_bytes()).await?;

@@ -17,7 +17,7 @@ use crate::client::{Client, number_after};
 use crate::peers::{self, Cluster, Peer, Programs};
 use crate::report::with_spread;
 use crate::requests::{TIME_LIMIT, judge};
-use crate::rows::{Operation, Target, Work};
+use crate::rows::{Operation, Work};
 use crate::{Clients, clients, watches};
 
 const MEASURED: Duration = Duration::from_secs(5);
@@ -102,7 +102,7 @@ fn measure(peer: Peer, kind: Kind, work: &Work, programs: &Programs) -> Result<[
     let mut client = of_bystander.block_on(Client::connect(over_http(peer), leader)).map_err(failed)?;
     for nth in 0..LISTED_KEYS {
         of_bystander
-            .block_on(client.write(&format!("list{nth:04}"), &"x".repeat(LISTED_BYTES), None))
+            .block_on(client.write(&format!("list{nth:04}"), &"x".repeat(LISTED_BYTES)))
             .map_err(failed)?;
     }
     let (seen, waited, listed) = thread::scope(|scope| {
@@ -126,7 +126,7 @@ async fn bystander(mut client: Client, is_over: &AtomicBool) -> (Duration, u32) 
     let (mut longest, mut failures) = (Duration::ZERO, 0);
     while !is_over.load(Ordering::Relaxed) {
         let begun = Instant::now();
-        let written = timeout(TIME_LIMIT, client.write("lock", "held", None)).await;
+        let written = timeout(TIME_LIMIT, client.write("lock", "held")).await;
         longest = longest.max(begun.elapsed());
         failures += u32::from(!matches!(written, Ok(Ok(_))));
         sleep(BYSTANDER_PAUSE).await;
@@ -196,5 +196,5 @@ fn term(peer: Peer, cluster: &Cluster) -> Option<u64> {
         };
         number_after(&response.ok()?, mark).ok()
     };
-    cluster.targets(Target::All).into_iter().filter_map(of_member).max()
+    cluster.addresses().filter_map(of_member).max()
 }

@@ -40,7 +40,6 @@ impl Load {
             Operation::Write | Operation::IdempotentWrite => "Put",
             // A range is linearizable by default.
             Operation::LinearizableRead => "Range",
-            other => return Err(format!("the gRPC client has no {other:?}")),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;

@@ -1,46 +1,41 @@
-//! The measuring kit behind `scripts/measure.sh`: this project compared with others in one run, and how its cost grows.
+//! The measuring kit behind `scripts/measure.sh`: the figures of docs/bench.md, and more cases of failover.
 //!
 //! For every repetition, row and system a fresh cluster is started, every key written once, the load run unmeasured and
 //! then measured, and the cluster killed: systems take turns, so that a machine that changes its speed changes it for
-//! all. Each measurement is a line of JSON; at the end come tables of medians. It reports and does not judge: the exit
-//! code is 0 unless something failed to run.
+//! all. At the end come tables of medians. It reports and does not judge: the exit code is 0 unless something
+//! failed to run.
 //!
 //! ```text
 //!  page       every figure of docs/bench.md           peers      clusters: start, ready, CPU, end
 //!  rows       what is measured (pure)                 requests   what each system is sent
 //!  report     medians and tables (pure)               grpc       the load for etcd's native protocol
-//!  pictures   charts of how the cost grows (pure)     client     one client, one request after the other
-//!  failover   what happens when something dies        slow       a slow link to one node
+//!  failover   what happens when something dies        client     one client, one request after the other
+//!  rolling    what clients notice of a rolling restart
 //!  truth      predictions and what then happens
-//!  watches    what watches cost, and how far they are behind
-//!  expiry     what others notice when many keys expire
+//!  watches    the memory of idle watches
 //!  crowds     what a small write notices of thousands of clients
-//!  scale      a million keys: writes, memory, restarts
+//!  scale      a million keys: memory and restarts
 //! ```
 //!
 //! The load, the clocks and the tables are those of `quorate bench`.
 
 mod client;
 mod crowds;
-mod expiry;
 mod failover;
 mod grpc;
 mod page;
 mod peers;
-mod pictures;
 mod report;
 mod requests;
 mod rolling;
 mod rows;
 mod scale;
-mod slow;
 mod truth;
 mod watches;
 
-use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -49,19 +44,15 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate::bench::cost;
 use quorate::bench::load::{LoadFigures, LoadPhase, LoadWatch, RunLength};
 use quorate::bench::machine::MachineInfo;
-use quorate::bench::report::numbers::figure;
 
 use peers::{Cluster, Peer, Programs};
 use report::{FOREIGN_CORES_MAX, Line};
 use rows::{Disks, Figures, Operation, Row, Work};
-use scale::{Scale, System};
 
 /// Files that a process may have open, if the system allows it: a client or a watch is one here and one in the leader.
 const OPEN_FILES: u64 = 32_768;
 /// The commit in lines about the binary of `--against`.
 const OTHER_BUILD: &str = "other build";
-/// The same in files that a release has written.
-const OTHER_BUILD_RELEASED: &str = "earlier build";
 /// How often a measurement is taken if other work disturbs it.
 const TRIES: usize = 3;
 /// More idempotency keys than a node remembers by default. From then on, each new one evicts an old one.
@@ -71,66 +62,39 @@ const IDEMPOTENT_AGE: u64 = 70_000;
 enum Mode {
     /// Every figure of docs/bench.md
     Page,
-    /// Quorum mode compared with other systems
-    Compare,
-    /// This project with more clients, values, keys, followers, and with a slow one
-    Growth,
-    /// Raft mode compared with etcd, with fsync
-    Raft,
     /// Raft mode when leaders are killed or frozen, nodes catch up, and under load on a quiet and a busy machine
     Failover,
-    /// What is predicted for every quorum, compared with what a cluster with that quorum does
-    Truth,
-    /// What watches cost, and how far they are behind the writes
-    Watches,
-    /// What other writes notice when many keys expire at once
-    Expiry,
-    /// A million keys: writes, memory and restarts, compared with Valkey and etcd
-    Scale,
 }
 
 /// Measures clusters on this machine, each on loopback and alone, and prints tables of medians
 #[derive(Clone, Parser)]
 struct Args {
     mode: Mode,
-    /// Systems to measure, where a row has them (page: quorate,valkey,raft,etcd-grpc)
-    #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,bare,plain,raft,etcd,etcd-grpc")]
-    #[arg(default_value_if("mode", "page", "quorate,valkey,raft,etcd-grpc"))]
+    /// Systems to measure, where a row has them
+    #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,raft,etcd-grpc")]
     peers: Vec<Peer>,
-    /// Rows, or groups of rows (`write`, `clients`), or sections of page, failover and truth; all unless given. --list names them
+    /// The sections to measure; all unless given. --list names them
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
-    /// Names the rows and ends
+    /// Names the sections and ends
     #[arg(long)]
     list: bool,
-    /// Truth: settings of the delays, at most 10
-    #[arg(long, default_value_t = 10)]
-    delays: usize,
-    /// Scale and page: the number of keys. The page also has five times as many
+    /// Page: the number of keys whose memory is measured
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
     /// How often everything is measured (page: 7, but memory and predictions twice at most)
     #[arg(long, default_value_t = 3, default_value_if("mode", "page", "7"))]
     repetitions: usize,
-    /// Measured time of each
+    /// Page: the measured time of each run
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Unmeasured time at the start of each (page: 0.3)
-    #[arg(long, default_value_t = 1.0, default_value_if("mode", "page", "0.3"))]
+    /// Page: the unmeasured time at the start of each run
+    #[arg(long, default_value_t = 0.3)]
     warm_up: f64,
-    /// Writes before the warm-up, for a steady state (page: 600000, which fill backlog and history)
-    #[arg(long, default_value_t = 0, default_value_if("mode", "page", "600000"))]
+    /// Page: writes before the warm-up, which fill backlog and history for a steady state
+    #[arg(long, default_value_t = 600_000)]
     age: u64,
-    /// Where the lines of JSON go, target/MODE.jsonl unless given
-    #[arg(long)]
-    out: Option<PathBuf>,
-    /// Add to that file instead of beginning it again; the tables are of all that is in it
-    #[arg(long)]
-    append: bool,
-    /// Measure nothing: the tables of what is in the file
-    #[arg(long)]
-    report_only: bool,
-    /// A Markdown file to put the tables into, between the marks `measured: MODE` or at its end. Charts go into its directory
+    /// A Markdown file to put the tables into, between the marks `measured: NAME` or at its end. A chart goes into its directory
     #[arg(long)]
     markdown: Option<PathBuf>,
     /// Another binary of this project
@@ -142,7 +106,7 @@ struct Args {
     /// The etcd server
     #[arg(long, env = "ETCD_BIN", default_value = "etcd")]
     etcd: PathBuf,
-    /// A second binary of this project: both are measured in turn. Page, failover and truth only print its figures
+    /// A second binary of this project: both are measured in turn. Its figures are only printed
     #[arg(long)]
     against: Option<PathBuf>,
     /// Page: as --against, for the binary of scripts/pgo.sh. The page gets its ratios of throughput
@@ -177,47 +141,11 @@ fn run(args: &Args) -> Result<(), String> {
     }
 
     allow_files().map_err(|error| format!("cannot raise the number of open files: {error}"))?;
-    let (programs, commit) = (programs(args)?, &args.commit);
-    let machine = machine(&programs, &args.peers);
-    let (mode, all) = match args.mode {
-        Mode::Page => return page::measure(args, &programs),
-        Mode::Failover => return measure_sections(args, "failover", &failover::SECTIONS, &machine),
-        Mode::Truth => return measure_sections(args, "truth", &truth::SECTIONS, &machine),
-        Mode::Watches => {
-            return publish(args, "watches", &watches::measure(&programs, &args.peers, commit, &machine)?);
-        }
-        Mode::Expiry => {
-            return publish(args, "expiry", &expiry::measure(&programs, &args.peers, commit, &machine)?);
-        }
-        Mode::Scale => return publish(args, "scale", &measure_scale(args, &machine)?),
-        Mode::Compare => ("compare", rows::compare()),
-        Mode::Growth => ("growth", rows::growth()),
-        Mode::Raft => ("raft", rows::raft()),
-    };
-    if args.list {
-        all.iter().for_each(|row| println!("{:<14} {}", row.name, row.title));
-        return Ok(());
+    let programs = programs(args)?;
+    match args.mode {
+        Mode::Page => page::measure(args, &programs),
+        Mode::Failover => measure_failover(args, &programs),
     }
-    if let Some(name) = args.rows.iter().find(|name| !all.iter().any(|row| is_named(row, name))) {
-        return Err(format!("there is no row {name}: --list names them"));
-    }
-    let out = args.out.clone().unwrap_or_else(|| format!("target/{mode}.jsonl").into());
-    let failed = if args.report_only { 0 } else { measure_all(args, &all, &out)? };
-    let file = |path: &PathBuf, error| format!("{}: {error}", path.display());
-    let is_other = |line: &Line| [OTHER_BUILD, OTHER_BUILD_RELEASED].contains(&line.commit.as_str());
-    let (other, lines): (Vec<Line>, Vec<Line>) = read_lines(&out)?.into_iter().partition(is_other);
-    let mut text = report::report(&all, &lines, matches!(args.mode, Mode::Growth));
-    text += &report::compare_builds(&all, &lines, &other);
-    publish(args, mode, &text)?;
-    if let (Mode::Growth, Some(paper)) = (args.mode, &args.markdown) {
-        let folder = paper.with_file_name(mode);
-        for (name, svg) in pictures::draw(&all, &lines, &other)? {
-            let written =
-                fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(format!("{name}.svg")), svg));
-            written.map_err(|error| file(&folder, error.to_string()))?;
-        }
-    }
-    if failed > 0 { Err(format!("{failed} measurements failed")) } else { Ok(()) }
 }
 
 /// Measures one section of a report, and returns its Markdown.
@@ -256,13 +184,14 @@ fn measure_section(args: &Args, name: &str, section: Section, failed: &mut Vec<S
     text
 }
 
-/// Measures a report that consists of sections, and saves it after each.
-fn measure_sections(args: &Args, mode: &str, all: &[(&str, Section)], machine: &str) -> Result<(), String> {
-    let (mut text, mut failed) = (format!("Commit {}; {machine}.\n", args.commit), Vec::new());
+/// Measures the sections of `scripts/failover.sh`, and saves the report after each.
+fn measure_failover(args: &Args, programs: &Programs) -> Result<(), String> {
+    let mut text = format!("Commit {}; {}.\n", args.commit, machine(programs, &args.peers));
+    let mut failed = Vec::new();
     print!("{text}");
-    for (name, section) in wanted(args, all)? {
+    for (name, section) in wanted(args, &failover::SECTIONS)? {
         text += &format!("\n{}", measure_section(args, name, section, &mut failed));
-        save(args, mode, &text)?;
+        save(args, "failover", &text)?;
         if let Some(other) = other_build(args) {
             measure_section(&other, name, section, &mut failed);
         }
@@ -270,63 +199,16 @@ fn measure_sections(args: &Args, mode: &str, all: &[(&str, Section)], machine: &
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
 }
 
-fn read_lines(path: &Path) -> Result<Vec<Line>, String> {
-    let file = |error: String| format!("{}: {error}", path.display());
-    let text = fs::read_to_string(path).map_err(|error| file(error.to_string()))?;
-    text.lines().map(|line| serde_json::from_str(line).map_err(|error| file(error.to_string()))).collect()
-}
-
-/// Measures both modes, Valkey and etcd with many keys, as far as they are asked for.
-fn measure_scale(args: &Args, machine: &str) -> Result<String, String> {
-    let mut systems = Vec::new();
-    for peer in [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft, Peer::Etcd]
-        .into_iter()
-        .filter(|peer| args.peers.contains(peer))
-    {
-        systems.push(System { name: peer.to_string(), peer, programs: programs(args)? });
-        if let Some(quorate) = args.against.clone().filter(|_| peer.is_own()) {
-            let programs = Programs { quorate, ..programs(args)? };
-            systems.push(System { name: format!("{peer}, {OTHER_BUILD}"), peer, programs });
-        }
-    }
-    let Args { keys, repetitions, ref commit, .. } = *args;
-    let scale = Scale { keys, repetitions, measured: lasting(args.seconds), warm_up: lasting(args.warm_up) };
-    let (tables, keys) = (scale.measure(&systems)?, figure(keys as f64));
-    Ok(format!("Commit {commit}; {machine}; {keys} keys; median (min–max) of {repetitions} runs.\n{tables}"))
-}
-
 fn lasting(seconds: f64) -> RunLength {
     RunLength::Duration(Duration::from_secs_f64(seconds))
 }
 
-/// Measures both modes and etcd, as far as they are asked for.
-fn measure_promises(
-    peers: &[Peer],
-    measure: impl Fn(Peer) -> Result<Vec<String>, String>,
-) -> Result<Vec<(Peer, Vec<String>)>, String> {
-    let mut measured = Vec::new();
-    for peer in [Peer::Quorate, Peer::Raft, Peer::Etcd].into_iter().filter(|peer| peers.contains(peer)) {
-        match measure(peer) {
-            Ok(figures) => measured.push((peer, figures)),
-            // The others are still worth measuring.
-            Err(error) => eprintln!("{peer} FAILED: {error}"),
-        }
-    }
-    if measured.is_empty() { Err("nothing could be measured".to_owned()) } else { Ok(measured) }
-}
-
-/// Prints a report, and puts it into the paper.
-fn publish(args: &Args, mode: &str, text: &str) -> Result<(), String> {
-    println!("\n{text}");
-    save(args, mode, text)
-}
-
 /// Puts a report into the file of `--markdown`, if there is one.
-fn save(args: &Args, mode: &str, text: &str) -> Result<(), String> {
+fn save(args: &Args, name: &str, text: &str) -> Result<(), String> {
     let Some(path) = &args.markdown else { return Ok(()) };
     let file = |error: String| format!("{}: {error}", path.display());
     let paper = fs::read_to_string(path).map_err(|error| file(error.to_string()))?;
-    let paper = report::put_into(&paper, mode, text).map_err(file)?;
+    let paper = report::put_into(&paper, name, text).map_err(file)?;
     fs::write(path, paper).map_err(|error| file(error.to_string()))
 }
 
@@ -335,7 +217,6 @@ fn programs(args: &Args) -> Result<Programs, String> {
     let folder = folder.parent().ok_or("this executable is nowhere")?;
     Ok(Programs {
         quorate: args.quorate.clone().unwrap_or_else(|| folder.join("../quorate")),
-        plain: folder.join("plain"),
         valkey: args.valkey.clone(),
         etcd: args.etcd.clone(),
         etcd_flags: &[],
@@ -344,29 +225,17 @@ fn programs(args: &Args) -> Result<Programs, String> {
     })
 }
 
-/// Whether a name asks for this row: it is the row's, or that of its group.
-fn is_named(row: &Row, name: &str) -> bool {
-    row.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
-}
-
-/// Measures what was asked for, line by line into the file. Returns how many failed.
-fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
+/// Measures these rows. Returns the measurements, and how many failed.
+fn measure_all(args: &Args, rows: &[Row]) -> Result<(Vec<Line>, usize), String> {
     let mut builds = vec![(args.commit.as_str(), programs(args)?)];
     if let Some(quorate) = &args.against {
         builds.push((OTHER_BUILD, Programs { quorate: quorate.clone(), ..programs(args)? }));
     }
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-    }
-    let mut how = OpenOptions::new();
-    how.create(true).append(args.append).write(true).truncate(!args.append);
-    let mut out = how.open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let machine = machine(&builds[0].1, &args.peers);
+
+    let mut lines = Vec::new();
     let mut failed = 0;
     for repetition in 1..=args.repetitions {
-        for row in
-            all.iter().filter(|row| args.rows.is_empty() || args.rows.iter().any(|name| is_named(row, name)))
-        {
+        for row in rows {
             let peers = row.peers.iter().filter(|peer| args.peers.contains(peer));
             let of_builds = peers.flat_map(|peer| {
                 let count = if peer.is_own() { builds.len() } else { 1 };
@@ -378,7 +247,7 @@ fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
                 in_turn.reverse();
             }
             for (peer, (commit, programs)) in in_turn {
-                let about = format!("{repetition} {:<14} {peer:<9} {commit}", row.name);
+                let about = format!("{repetition} {:<22} {peer:<9} {commit}", row.title);
                 for _ in 0..TRIES {
                     let figures = match measure(*peer, &row.work, programs, args) {
                         Ok(figures) => figures,
@@ -391,16 +260,8 @@ fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
                     };
                     eprintln!("{about} {}", in_short(&figures));
                     let is_disturbed = figures.foreign_cores > FOREIGN_CORES_MAX;
-                    let line = Line {
-                        row: row.name.clone(),
-                        peer: *peer,
-                        repetition,
-                        commit: (*commit).to_owned(),
-                        machine: machine.clone(),
-                        seconds: args.seconds,
-                        figures,
-                    };
-                    write_line(&mut out, &line).map_err(|error| format!("{}: {error}", path.display()))?;
+                    let commit = (*commit).to_owned();
+                    lines.push(Line { row: row.title, peer: *peer, repetition, commit, figures });
                     if !is_disturbed {
                         break;
                     }
@@ -408,7 +269,7 @@ fn measure_all(args: &Args, all: &[Row], path: &Path) -> Result<usize, String> {
             }
         }
     }
-    Ok(failed)
+    Ok((lines, failed))
 }
 
 /// Nodes inherit it.
@@ -424,10 +285,6 @@ fn in_short(figures: &Figures) -> String {
         "{per_second:>8.0}/s  p50 {p50_us:>6.0} µs  p99 {p99_us:>6.0} µs  CPU {nodes_cpu_us:>6.1} µs  \
          others {foreign_cores:.2}  errors {errors} {error}"
     )
-}
-
-fn write_line(out: &mut File, line: &Line) -> std::io::Result<()> {
-    writeln!(out, "{}", serde_json::to_string(line)?)
 }
 
 /// Runs a phase of a load, over connections that stay open from phase to phase.
@@ -454,7 +311,7 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
     scale::age(peer, work, &cluster, args.age)?;
 
     let closed = |seconds| LoadPhase::closed(lasting(seconds));
-    let mut run = clients(peer, work, &cluster.targets(work.target))?;
+    let mut run = clients(peer, work, &[cluster.leader])?;
     if work.operation == Operation::IdempotentWrite && peer.is_own() {
         run(LoadPhase::closed(RunLength::Requests(args.age.min(IDEMPOTENT_AGE))))?;
     }
@@ -466,8 +323,6 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
     let operations = seen.latency.count();
     let latency =
         seen.latency.summary().ok_or_else(|| format!("no success: {:?}", seen.errors.describe()))?;
-    let per_operation =
-        |get: fn(&Clocks) -> Duration| (get(&after) - get(&before)).as_secs_f64() * 1e6 / operations as f64;
     let own = (after.nodes + after.process) - (before.nodes + before.process);
     let wall = (after.at - before.at).as_secs_f64();
     let per_second = match work.disks {
@@ -476,15 +331,12 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
         _ => operations as f64 / seen.elapsed.as_secs_f64(),
     };
     Ok(Figures {
-        operations,
         per_second,
         p50_us: latency.p50_us,
         p99_us: latency.p99_us,
         errors: seen.errors.count(),
         first_error: seen.errors.describe(),
-        nodes_cpu_us: per_operation(|clocks| clocks.nodes),
-        leader_cpu_us: per_operation(|clocks| clocks.leader),
-        load_cpu_us: seen.cpu.as_secs_f64() * 1e6 / operations as f64,
+        nodes_cpu_us: (after.nodes - before.nodes).as_secs_f64() * 1e6 / operations as f64,
         foreign_cores: ((after.machine - before.machine).as_secs_f64() - own.as_secs_f64()) / wall,
     })
 }
@@ -492,9 +344,8 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
 /// Processor time used so far, and when that was.
 struct Clocks {
     at: Instant,
-    leader: Duration,
     nodes: Duration,
-    /// This process: the load, and a slow link.
+    /// This process: the load.
     process: Duration,
     /// All that the machine's processors did, or that was taken from them by other machines.
     machine: Duration,
@@ -502,9 +353,9 @@ struct Clocks {
 
 impl Clocks {
     fn read(cluster: &Cluster) -> Result<Clocks, String> {
-        let (leader, nodes) = cluster.cpu()?;
+        let nodes = cluster.cpu()?;
         let stat = fs::read_to_string("/proc/stat").map_err(|error| format!("/proc/stat: {error}"))?;
-        Ok(Clocks { at: Instant::now(), leader, nodes, process: cost::own_cpu(), machine: busy(&stat) })
+        Ok(Clocks { at: Instant::now(), nodes, process: cost::own_cpu(), machine: busy(&stat) })
     }
 }
 
@@ -527,8 +378,7 @@ fn machine(programs: &Programs, peers: &[Peer]) -> String {
     let mut parts = vec![format!("{} × {}", cores.unwrap_or(0), processor.unwrap_or_else(unknown))];
     parts.extend(memory_bytes.map(|bytes| format!("{:.0} GB", bytes as f64 / 1e9)));
     parts.push(kernel.unwrap_or_else(unknown));
-    let others =
-        [("Valkey", Peer::Valkey), ("Redis", Peer::Redis), ("etcd", Peer::Etcd), ("etcd", Peer::EtcdGrpc)];
+    let others = [("Valkey", Peer::Valkey), ("etcd", Peer::Etcd), ("etcd", Peer::EtcdGrpc)];
     for (name, peer) in others.into_iter().filter(|(_, peer)| peers.contains(peer)) {
         parts.extend(programs.version(peer).map(|version| format!("{name} {version}")));
     }
@@ -542,17 +392,12 @@ mod tests {
 
     #[test]
     fn arguments_are_understood() {
-        let args = Args::try_parse_from(["measure", "growth", "--rows", "keys,clients-1", "--set", "A=b=c"])
-            .unwrap();
+        let args = Args::try_parse_from(["measure", "failover", "--set", "A=b=c"]).unwrap();
         assert_eq!(args.settings, [("A".to_owned(), "b=c".to_owned())]);
-        let rows = rows::growth();
-        let named = |name: &str| rows.iter().filter(|row| is_named(row, name)).count();
-        assert_eq!((named("keys"), named("clients-1"), named("key"), named("clients-1024")), (5, 1, 0, 1));
-        assert!(Args::try_parse_from(["measure", "growth", "--set", "A"]).is_err());
-        assert!(Args::try_parse_from(["measure", "compare", "--peers", "zookeeper"]).is_err());
-        let page = Args::try_parse_from(["measure", "page", "--peers", "redis,etcd-grpc"]).unwrap();
-        assert_eq!(page.peers, [Peer::Redis, Peer::EtcdGrpc]);
-        assert_eq!([args.seconds, page.seconds], [3.0, 3.0]);
+        assert!(Args::try_parse_from(["measure", "page", "--set", "A"]).is_err());
+        assert!(Args::try_parse_from(["measure", "page", "--peers", "zookeeper"]).is_err());
+        let page = Args::try_parse_from(["measure", "page", "--peers", "valkey,etcd-grpc"]).unwrap();
+        assert_eq!(page.peers, [Peer::Valkey, Peer::EtcdGrpc]);
         let page =
             Args::try_parse_from(["measure", "page", "--against", "old", "--markdown", "a.md"]).unwrap();
         assert_eq!(page.peers, [Peer::Quorate, Peer::Valkey, Peer::Raft, Peer::EtcdGrpc]);

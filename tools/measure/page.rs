@@ -20,64 +20,37 @@ use crate::{Args, OTHER_BUILD, Section, crowds, failover, rolling, truth, watche
 const LONG_RUNS_MAX: usize = 2;
 /// The chart of `quorate bench` that the page shows.
 const CHART: &str = "latency.svg";
-/// Names in `rows::compare` and `rows::raft`, and their titles on the page.
-const QUORUM_ROWS: &[(&str, &str)] =
-    &[("write-1", "1 writer"), ("write-64", "64 writers"), ("idempotent-64", "64 writers, idempotent")];
-/// Idle Valkey replicas report an fsync only once a second. So Valkey has no row for one writer, and the `disk`
-/// rates leave out each client's last request.
-const DISK_ROWS: &[(&str, &str)] = &[
-    ("memory-64", "64 writers, `memory`"),
-    ("disk-64", "64 writers, `disk`"),
-    ("disk-1", "1 writer, `disk`"),
-];
-const RAFT_ROWS: &[(&str, &str)] = &[
-    ("write-1-3", "1 writer"),
-    ("write-64-3", "64 writers"),
-    ("idempotent-64-3", "64 writers, idempotent"),
-    ("linear-leader", "64 readers"),
-];
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 13] = [
+const SECTIONS: [(&str, Section); 12] = [
     ("setup", setup),
     ("quorums", quorums),
-    ("quorum mode", |args, _| compare(args, rows::compare(), QUORUM_ROWS)),
-    ("disks", |args, _| compare(args, rows::compare(), DISK_ROWS)),
-    ("raft mode", |args, _| compare(args, rows::raft(), RAFT_ROWS)),
+    ("quorum mode", |args, _| compare(args, rows::QUORUM)),
+    ("disks", |args, _| compare(args, rows::DISKS)),
+    ("raft mode", |args, _| compare(args, rows::RAFT)),
     ("elections", |args, programs| failover::table(programs, &args.peers, args.repetitions * 3 / 2)),
     ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("crowds", |args, programs| crowds::table(programs, &args.peers, args.repetitions.min(LONG_RUNS_MAX))),
     ("memory", memory),
     ("small store", small_store),
-    ("more keys", more_keys),
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
     ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
-/// A section that the manual does not show.
-const BY_NAME_ONLY: &str = "more keys";
 /// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
 /// with the other systems.
 const NOT_REPEATED: [&str; 4] = ["setup", "quorum mode", "disks", "raft mode"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
-    if args.append || args.report_only {
-        return Err("page takes neither --append nor --report-only".to_owned());
-    }
-    let mut sections = crate::wanted(args, &SECTIONS)?;
-    sections.retain(|(name, _)| *name != BY_NAME_ONLY || !args.rows.is_empty());
+    let sections = crate::wanted(args, &SECTIONS)?;
     if sections.is_empty() {
         return Ok(());
     }
     let against = args.against.clone().or_else(|| args.pgo.clone());
-    let args = &Args { rows: Vec::new(), against, ..args.clone() };
+    let args = &Args { against, ..args.clone() };
     // What would fail minutes later fails now.
     for peer in args.peers.iter().chain([&Peer::Quorate]) {
-        let is_there = match peer {
-            Peer::Bare | Peer::Plain => programs.plain.exists(),
-            _ => programs.version(*peer).is_some(),
-        };
-        if !is_there {
+        if programs.version(*peer).is_none() {
             return Err(format!("cannot run {}", programs.of(*peer).display()));
         }
     }
@@ -190,38 +163,23 @@ fn quorums(args: &Args, programs: &Programs) -> Result<String, String> {
     Ok(markdown(&table))
 }
 
-/// The rows of these names, in this order and with these titles.
-fn choose(mut all: Vec<Row>, chosen: &[(&str, &str)]) -> Vec<Row> {
-    let take = |(name, title): &(&str, &str)| {
-        let row = all.swap_remove(all.iter().position(|row| row.name == *name)?);
-        Some(Row { title: (*title).to_owned(), ..row })
-    };
-    chosen.iter().filter_map(take).collect()
-}
-
-fn compare(args: &Args, all: Vec<Row>, chosen: &[(&str, &str)]) -> Result<String, String> {
-    let rows = choose(all, chosen);
-    let out = args.out.clone().unwrap_or_else(|| "target/page.jsonl".into());
-    // Each table has a file of its own.
-    let out = out.with_extension(format!("{}.jsonl", rows[0].name));
-    let failed = crate::measure_all(args, &rows, &out)?;
+fn compare(args: &Args, rows: &[Row]) -> Result<String, String> {
+    let (lines, failed) = crate::measure_all(args, rows)?;
     let (other, lines): (Vec<Line>, Vec<Line>) =
-        crate::read_lines(&out)?.into_iter().partition(|line| line.commit == OTHER_BUILD);
+        lines.into_iter().partition(|line| line.commit == OTHER_BUILD);
 
-    let mut text = report::summary(&rows, &lines);
+    let mut text = report::summary(rows, &lines);
     if args.pgo.is_some() {
-        text += &report::ratios(&rows, Some("PGO"), &other, &lines);
+        text += &report::ratios(rows, Some("PGO"), &other, &lines);
     } else if !other.is_empty() {
-        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(&rows, None, &lines, &other));
+        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(rows, None, &lines, &other));
     }
     if failed == 0 { Ok(text) } else { Err(format!("{failed} measurements failed. The others:\n{text}")) }
 }
 
 /// The systems whose memory is measured. Not etcd: filling it takes longer than all the others together.
 fn in_memory(args: &Args) -> impl Iterator<Item = Peer> {
-    [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft]
-        .into_iter()
-        .filter(|peer| args.peers.contains(peer))
+    [Peer::Quorate, Peer::Valkey, Peer::Raft].into_iter().filter(|peer| args.peers.contains(peer))
 }
 
 /// Many keys and idle watches.
@@ -256,21 +214,6 @@ fn small_store(args: &Args, programs: &Programs) -> Result<String, String> {
     Ok(by_system(&[&title], &columns))
 }
 
-/// Five times as many keys: once, and on three nodes, which fill sooner and fit into a smaller machine than six.
-fn more_keys(args: &Args, programs: &Programs) -> Result<String, String> {
-    let (keys, mut columns) = (5 * args.keys, Vec::new());
-    for peer in in_memory(args) {
-        let figures = footprint(
-            peer,
-            Work { keys, followers: 2, quorum: (peer != Peer::Raft).then_some(2), ..rows::BASE },
-            programs,
-        )?;
-        columns.push((peer, figures.map(|figure| with_spread(figure.into_iter())).to_vec()));
-    }
-    let [leader, follower, restart] = footprint_titles(keys);
-    Ok(by_system(&[&leader, &follower, &restart], &columns))
-}
-
 /// The figures of [`footprint_titles`].
 fn footprint(peer: Peer, work: Work, programs: &Programs) -> Result<[Option<f64>; 3], String> {
     let Footprint { leader_megabytes, follower_megabytes, restart_seconds } =
@@ -295,14 +238,11 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_the_marks_of_every_section_and_its_rows_exist() {
+    fn the_page_has_the_marks_of_every_section() {
         let page = include_str!("../../docs/bench.md");
-        for (name, _) in SECTIONS.into_iter().filter(|(name, _)| *name != BY_NAME_ONLY) {
+        for (name, _) in SECTIONS {
             let written = report::put_into(page, name, "new table\n").unwrap();
             assert!(!written.starts_with(page), "{name} is appended");
         }
-        assert_eq!(choose(rows::compare(), QUORUM_ROWS).len(), QUORUM_ROWS.len());
-        assert_eq!(choose(rows::compare(), DISK_ROWS).len(), DISK_ROWS.len());
-        assert_eq!(choose(rows::raft(), RAFT_ROWS).len(), RAFT_ROWS.len());
     }
 }

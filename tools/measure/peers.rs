@@ -18,10 +18,8 @@ use nix::sys::signal::{self, Signal};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 use quorate::bench::cost;
-use serde::{Deserialize, Serialize};
 
-use crate::rows::{DELAY, Disks, LastFollower, Target, Work};
-use crate::slow::SlowLink;
+use crate::rows::{DELAY, Disks, Work};
 
 /// Time for a cluster to be ready, and between two looks.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -32,19 +30,12 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const STARTS: usize = 3;
 
 /// A system that is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Peer {
     /// This project.
     Quorate,
     /// Valkey with replicas, `SET` and `WAIT`, nothing on disk.
     Valkey,
-    /// Redis, used in the same way.
-    Redis,
-    /// An axum handler over a map, no replication.
-    Bare,
-    /// One request per write and follower.
-    Plain,
     /// This project in raft mode: on the disks of a majority.
     Raft,
     /// etcd through its JSON gateway.
@@ -75,9 +66,6 @@ impl Display for Peer {
         to.pad(match self {
             Peer::Quorate => "quorate",
             Peer::Valkey => "valkey",
-            Peer::Redis => "redis",
-            Peer::Bare => "bare",
-            Peer::Plain => "plain",
             Peer::Raft => "raft",
             Peer::Etcd => "etcd",
             Peer::EtcdGrpc => "etcd-grpc",
@@ -89,7 +77,6 @@ impl Display for Peer {
 #[derive(Clone)]
 pub(super) struct Programs {
     pub quorate: PathBuf,
-    pub plain: PathBuf,
     pub valkey: PathBuf,
     pub etcd: PathBuf,
     pub etcd_flags: &'static [&'static str],
@@ -104,8 +91,6 @@ impl Programs {
         match peer {
             Peer::Quorate | Peer::Raft => &self.quorate,
             Peer::Valkey => &self.valkey,
-            Peer::Redis => Path::new("redis-server"),
-            Peer::Bare | Peer::Plain => &self.plain,
             Peer::Etcd | Peer::EtcdGrpc => &self.etcd,
         }
     }
@@ -119,25 +104,15 @@ impl Programs {
     }
 }
 
-/// Which memory of a process.
-#[derive(Clone, Copy)]
-pub(super) enum Memory {
-    /// What it has now.
-    Now,
-    /// The most it had.
-    Peak,
-}
-
 /// A running cluster.
 pub(super) struct Cluster {
     peer: Peer,
     /// Where the load goes.
     pub leader: SocketAddr,
-    /// The leader first. Those who do not replicate are one.
+    /// The leader first.
     nodes: Vec<(SocketAddr, Child)>,
     /// What starts each of them.
     commands: Vec<Command>,
-    slow: Option<SlowLink>,
     /// Holds the data of all nodes.
     pub folder: PathBuf,
 }
@@ -156,21 +131,15 @@ impl Cluster {
     }
 
     fn try_start(peer: Peer, work: &Work, programs: &Programs) -> Result<Cluster, String> {
-        let count = if peer == Peer::Bare { 1 } else { work.followers + 1 };
+        let count = work.followers + 1;
         let addresses = free_addresses(count).map_err(|error| format!("no free ports: {error}"))?;
-        let (leader, mut followers) = (addresses[0], addresses[1..].to_vec());
+        let leader = addresses[0];
         let folder = programs.data.join(format!("measured-{}-{}", std::process::id(), leader.port()));
-        let mut cluster =
-            Cluster { peer, leader, nodes: Vec::new(), commands: Vec::new(), slow: None, folder };
+        let mut cluster = Cluster { peer, leader, nodes: Vec::new(), commands: Vec::new(), folder };
         // etcd's nodes talk to each other on ports of their own.
         let peer_ports = if peer.is_etcd() { count } else { 0 };
         let peer_ports = free_addresses(peer_ports).map_err(|error| format!("no free ports: {error}"))?;
-        if let (LastFollower::Slow, Some(last)) = (work.last_follower, followers.last_mut()) {
-            let slow = SlowLink::start(*last).map_err(|error| format!("no slow link: {error}"))?;
-            *last = slow.address;
-            cluster.slow = Some(slow);
-        }
-        let followers: Vec<String> = followers.iter().map(ToString::to_string).collect();
+        let followers: Vec<String> = addresses[1..].iter().map(ToString::to_string).collect();
         for (nth, address) in addresses.iter().enumerate() {
             let mut command = command_that_ends_with_us();
             let directory = cluster.folder.join(format!("n{nth}"));
@@ -180,8 +149,8 @@ impl Cluster {
                     command.envs((nth > 0 && work.disks != Disks::None).then_some(("DATA_DIR", directory)));
                     command.envs((work.disks == Disks::Synced).then_some(("DURABILITY", "disk")));
                 }
-                Peer::Valkey | Peer::Redis => {
-                    redis(command.arg(programs.of(peer)), nth, address.port(), leader.port());
+                Peer::Valkey => {
+                    valkey(command.arg(programs.of(peer)), nth, address.port(), leader.port());
                     if work.disks != Disks::None {
                         std::fs::create_dir_all(&directory)
                             .map_err(|error| format!("no directory: {error}"))?;
@@ -194,15 +163,6 @@ impl Cluster {
                     command.arg(&programs.etcd).args(programs.etcd_flags);
                     etcd(&mut command, nth, *address, &peer_ports, &cluster.folder)
                 }
-                Peer::Bare | Peer::Plain => {
-                    command.arg(&programs.plain).args(["--port", &address.port().to_string()]);
-                    if nth == 0 && !followers.is_empty() {
-                        let (min, max) = delay_us(work);
-                        command.args(["--followers", &followers.join(",")]);
-                        command.args(["--min-delay-us", &min.to_string()]);
-                        command.args(["--max-delay-us", &max.to_string()]);
-                    }
-                }
             }
             if peer.is_etcd() {
                 // It says a lot, and none of it is about what is measured.
@@ -212,9 +172,6 @@ impl Cluster {
             cluster.commands.push(command);
         }
         cluster.wait_until_ready()?;
-        if let Some((_, mut last)) = cluster.nodes.pop_if(|_| work.last_follower == LastFollower::Dead) {
-            kill(&mut last);
-        }
         if let Some(leader) = addresses.iter().find(|address| leads(peer, **address)) {
             cluster.leader = *leader;
         }
@@ -226,7 +183,7 @@ impl Cluster {
         let end = Instant::now() + READY_MAX;
         let (peer, replicas) = (self.peer, self.nodes.len() - 1);
         for (nth, (address, child)) in self.nodes.iter_mut().enumerate() {
-            // The first of Redis knows its replicas, every member of a raft cluster knows all the others.
+            // The first of Valkey knows its replicas, every member of a raft cluster knows all the others.
             let others = if nth == 0 || peer == Peer::Raft { replicas } else { 0 };
             while !is_ready(peer, *address, others) {
                 if let Ok(Some(status)) = child.try_wait() {
@@ -241,40 +198,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// The nodes that clients talk to.
-    pub(super) fn targets(&self, target: Target) -> Vec<SocketAddr> {
-        let all = self.nodes.iter().map(|(address, _)| *address);
-        match target {
-            Target::Leader => vec![self.leader],
-            Target::Follower => all.filter(|address| *address != self.leader).take(1).collect(),
-            Target::All => all.collect(),
-        }
+    /// The addresses of all nodes.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.nodes.iter().map(|(address, _)| *address)
     }
 
     /// The memory that the leader uses.
     pub(super) fn leader_megabytes(&self) -> Result<f64, String> {
         let leader = self.nodes.iter().position(|(address, _)| *address == self.leader).ok_or("no leader")?;
-        self.megabytes(leader, Memory::Now)
+        self.megabytes(leader)
     }
 
     /// The memory of a node.
-    pub(super) fn megabytes(&self, nth: usize, memory: Memory) -> Result<f64, String> {
+    pub(super) fn megabytes(&self, nth: usize) -> Result<f64, String> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.nodes[nth].1.id()));
         let status = status.map_err(|error| format!("node {nth} is gone: {error}"))?;
-        let name = match memory {
-            Memory::Now => "VmRSS:",
-            Memory::Peak => "VmHWM:",
-        };
-        let kib = status.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"));
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
         let kib: f64 = kib.and_then(|kib| kib.parse().ok()).ok_or("its memory is not known")?;
         Ok(kib * 1024.0 / 1e6)
-    }
-
-    /// Lets [`Memory::Peak`] begin anew.
-    pub(super) fn forget_peak(&self, nth: usize) -> Result<(), String> {
-        // 5 resets the peak, as proc(5) says.
-        let forgotten = std::fs::write(format!("/proc/{}/clear_refs", self.nodes[nth].1.id()), "5");
-        forgotten.map_err(|error| format!("the peak of node {nth}'s memory stays: {error}"))
     }
 
     /// The address of a node.
@@ -312,13 +253,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Processor time so far: the leader's, and that of all nodes, as the system counts it.
-    pub(super) fn cpu(&self) -> Result<(Duration, Duration), String> {
-        let times: Option<Vec<Duration>> =
-            self.nodes.iter().map(|(_, child)| cost::cpu_of(&[child.id()])).collect();
-        let times = times.ok_or("a node is gone")?;
-        let leader = self.nodes.iter().position(|(address, _)| *address == self.leader).unwrap_or(0);
-        Ok((times[leader], times.iter().sum()))
+    /// The CPU time of all nodes so far, as the system counts it.
+    pub(super) fn cpu(&self) -> Result<Duration, String> {
+        let times = self.nodes.iter().map(|(_, child)| cost::cpu_of(&[child.id()]));
+        times.sum::<Option<Duration>>().ok_or_else(|| "a node is gone".to_owned())
     }
 }
 
@@ -397,7 +335,7 @@ fn etcd(command: &mut Command, nth: usize, address: SocketAddr, peers: &[SocketA
     command.args(["--initial-cluster", &members.collect::<Vec<_>>().join(",")]);
 }
 
-fn redis(command: &mut Command, nth: usize, port: u16, leader_port: u16) {
+fn valkey(command: &mut Command, nth: usize, port: u16, leader_port: u16) {
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
     // Replicas get their first copy at once and over the wire: nothing touches the disk.
     command.args(["--appendonly", "no", "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]);
@@ -414,10 +352,10 @@ fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     held.iter().map(TcpListener::local_addr).collect()
 }
 
-/// Whether a node answers and, if it is Redis or a member of a raft cluster, knows that many others.
-pub(super) fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
+/// Whether a node answers and, if it is Valkey or a member of a raft cluster, knows that many others.
+fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
     match peer {
-        Peer::Valkey | Peer::Redis => {
+        Peer::Valkey => {
             let info = ask(address, "INFO replication persistence\r\nQUIT\r\n").unwrap_or_default();
             // A replica begins its append-only file with a rewrite, and confirms no sync until that has ended.
             if info.contains("aof_rewrite_in_progress:1") || info.contains("aof_rewrite_scheduled:1") {
@@ -433,7 +371,7 @@ pub(super) fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
             let members = get(address, "/cluster/members").unwrap_or_default();
             members.matches(r#""voter""#).count() > others && answers_ready(address)
         }
-        Peer::Quorate | Peer::Bare | Peer::Plain => answers_ready(address),
+        Peer::Quorate => answers_ready(address),
     }
 }
 

@@ -13,7 +13,7 @@ use quorate::bench::load::{
 };
 
 use crate::peers::Peer;
-use crate::rows::{Disks, Operation, TRANSACTION_WRITES, Work};
+use crate::rows::{Disks, Operation, Work};
 
 /// How long a client waits for an answer.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ pub(super) fn load(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<
     let workload = Workload::new(work.keys, work.value_bytes, 1, 1);
     let host = addresses.first().ok_or("there is nobody to ask")?.to_string();
     let (request, read_answer): (RequestTemplate, ResponseReader) = match peer {
-        Peer::Valkey | Peer::Redis => redis_write(work, &workload),
+        Peer::Valkey => valkey_write(work, &workload),
         Peer::Etcd => etcd(work, &workload, &host),
         Peer::EtcdGrpc => return Err("this measurement has no gRPC client".to_owned()),
         _ => (quorate(work, &workload, &host), Box::new(|bytes| quorate_answer(bytes, BODY_BYTES_MAX))),
@@ -54,7 +54,7 @@ pub(super) fn write_all(peer: Peer, work: &Work, keys: Range<u64>) -> (&'static 
     ("/txn", format!(r#"{{"then":[{writes}]}}"#))
 }
 
-/// An `MSET` of these keys of the work, and a `QUIT`, as inline commands of Valkey and Redis.
+/// An `MSET` of these keys of the work, and a `QUIT`, as inline commands of Valkey.
 pub(super) fn set_all(work: &Work, keys: Range<u64>) -> String {
     let digits = Workload::new(work.keys, work.value_bytes, 1, 1).key_digits();
     let value = "x".repeat(work.value_bytes);
@@ -67,60 +67,28 @@ fn etcd_sizes(work: &Work, workload: &Workload) -> (usize, usize) {
     (workload.key_digits().next_multiple_of(4), work.value_bytes.div_ceil(3) * 4)
 }
 
-/// For nodes of `quorate` and all who speak like them.
+/// For nodes of `quorate`.
 fn quorate(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
-    let option = match work.operation {
-        Operation::Write if work.disks == Disks::Synced => return disk_write(work, workload, host),
-        Operation::Write => return RequestTemplate::write(workload, host, work.quorum),
+    match work.operation {
+        Operation::Write if work.disks == Disks::Synced => disk_write(work, workload, host),
+        Operation::Write => RequestTemplate::write(workload, host, work.quorum),
         Operation::IdempotentWrite => {
-            return RequestTemplate::write(workload, host, work.quorum).with_idempotency_key();
+            RequestTemplate::write(workload, host, work.quorum).with_idempotency_key()
         }
-        Operation::Put => return put(work, workload, host, "x-request"),
-        Operation::RetryablePut => return put(work, workload, host, "idempotency-key"),
-        Operation::Transaction => return transaction(work, workload, host),
-        Operation::Read => "",
-        Operation::LinearizableRead => "&consistency=linearizable",
-    };
-    let end = format!("{option} HTTP/1.1\r\nhost: {host}\r\n\r\n");
-    RequestTemplate::new(&format!("GET /read?key={KEY_PREFIX}"), workload.key_digits(), &end, 0, "")
+        Operation::LinearizableRead => {
+            let end = format!("&consistency=linearizable HTTP/1.1\r\nhost: {host}\r\n\r\n");
+            RequestTemplate::new(&format!("GET /read?key={KEY_PREFIX}"), workload.key_digits(), &end, 0, "")
+        }
+    }
 }
 
 /// `POST /write` with `durability=disk`, whatever the leader's default is.
 fn disk_write(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
-    let path = format!("/write?durability=disk{}", quorum_query(work).replace('?', "&"));
+    let quorum = work.quorum.map_or(String::new(), |quorum| format!("&quorum={quorum}"));
+    let path = format!("/write?durability=disk{quorum}");
     let before_key = format!("{{\"key\":\"{KEY_PREFIX}");
     RequestTemplate::new(&before_key, workload.key_digits(), "\",\"value\":\"", work.value_bytes, "\"}")
         .posted_to(host, &path)
-}
-
-/// `PUT /kv/{key}` with this header, whose value never repeats, and always the same body.
-fn put(work: &Work, workload: &Workload, host: &str, header: &str) -> RequestTemplate {
-    let query = quorum_query(work);
-    let body = format!("\"{}\"", "x".repeat(work.value_bytes));
-    let before_value = format!(
-        "{query} HTTP/1.1\r\nhost: {host}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n{header}: ",
-        body.len()
-    );
-    let before_key = format!("PUT /kv/{KEY_PREFIX}");
-    let end = format!("\r\n\r\n{body}");
-    RequestTemplate::new(&before_key, workload.key_digits(), &before_value, work.value_bytes, &end)
-}
-
-/// A transaction that writes one key like all others do, and the rest to keys that are always the same.
-fn transaction(work: &Work, workload: &Workload, host: &str) -> RequestTemplate {
-    let value = "x".repeat(work.value_bytes);
-    let rest: String = (1..TRANSACTION_WRITES)
-        .map(|nth| format!(",{{\"op\":\"write\",\"key\":\"{KEY_PREFIX}txn-{nth}\",\"value\":\"{value}\"}}"))
-        .collect();
-    let before_key = format!("{{\"then\":[{{\"op\":\"write\",\"key\":\"{KEY_PREFIX}");
-    let end = format!("\"}}{rest}]}}");
-    RequestTemplate::new(&before_key, workload.key_digits(), "\",\"value\":\"", work.value_bytes, &end)
-        .posted_to(host, &format!("/txn{}", quorum_query(work)))
-}
-
-/// The query that asks for the quorum of this work; none leaves it to the node.
-fn quorum_query(work: &Work) -> String {
-    work.quorum.map_or(String::new(), |quorum| format!("?quorum={quorum}"))
 }
 
 /// What etcd reads is linearizable unless one asks for less.
@@ -133,16 +101,7 @@ fn etcd(work: &Work, workload: &Workload, host: &str) -> (RequestTemplate, Respo
         Operation::Write | Operation::IdempotentWrite => {
             ("/v3/kv/put", template("{\"key\":\"key0", "\",\"value\":\"", value_bytes, "\"}"), "revision")
         }
-        Operation::Transaction => {
-            let value = "x".repeat(value_bytes);
-            let rest: String = (1..TRANSACTION_WRITES)
-                .map(|nth| format!(",{{\"requestPut\":{{\"key\":\"txn{nth}\",\"value\":\"{value}\"}}}}"))
-                .collect();
-            let before_key = "{\"success\":[{\"requestPut\":{\"key\":\"key0";
-            let end = format!("\"}}}}{rest}]}}");
-            ("/v3/kv/txn", template(before_key, "\",\"value\":\"", value_bytes, &end), "\"succeeded\":true")
-        }
-        _ => ("/v3/kv/range", template("{\"key\":\"key0", "", 0, "\"}"), "\"kvs\""),
+        Operation::LinearizableRead => ("/v3/kv/range", template("{\"key\":\"key0", "", 0, "\"}"), "\"kvs\""),
     };
     let read = move |bytes: &[u8]| {
         let Some(ParsedResponse { status, body, is_last }) = parse_http(bytes, BODY_BYTES_MAX)? else {
@@ -155,7 +114,7 @@ fn etcd(work: &Work, workload: &Workload, host: &str) -> (RequestTemplate, Respo
 }
 
 /// `SET` and `WAIT` or `WAITAOF` in one pipeline; fewer copies than the quorum are no success.
-fn redis_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseReader) {
+fn valkey_write(work: &Work, workload: &Workload) -> (RequestTemplate, ResponseReader) {
     let digits = workload.key_digits();
     let copies = work.quorum.unwrap_or(0);
     let start = format!("*3\r\n$3\r\nSET\r\n${}\r\n{KEY_PREFIX}", KEY_PREFIX.len() + digits);
@@ -205,14 +164,18 @@ mod tests {
         let workload = Workload::new(100, 64, 1, 1);
         let etcd = |operation| etcd(&work(operation), &workload, "h:1").1;
         for (mut read, text, is_success) in [
-            (etcd(Operation::Read), "HTTP/1.1 200 OK\r\ncontent-length: 7\r\n\r\n{\"kvs\"}", true),
-            (etcd(Operation::Read), "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}", false),
+            (
+                etcd(Operation::LinearizableRead),
+                "HTTP/1.1 200 OK\r\ncontent-length: 7\r\n\r\n{\"kvs\"}",
+                true,
+            ),
+            (etcd(Operation::LinearizableRead), "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}", false),
             (etcd(Operation::Write), "HTTP/1.1 503 No\r\ncontent-length: 8\r\n\r\nrevision", false),
-            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n:3\r\n", true),
-            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n:2\r\n", false),
-            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:1\r\n:3\r\n", true),
-            (redis_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:3\r\n:1\r\n", false),
-            (redis_write(&work(Operation::Write), &workload).1, "-READONLY\r\n:5\r\n", false),
+            (valkey_write(&work(Operation::Write), &workload).1, "+OK\r\n:3\r\n", true),
+            (valkey_write(&work(Operation::Write), &workload).1, "+OK\r\n:2\r\n", false),
+            (valkey_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:1\r\n:3\r\n", true),
+            (valkey_write(&work(Operation::Write), &workload).1, "+OK\r\n*2\r\n:3\r\n:1\r\n", false),
+            (valkey_write(&work(Operation::Write), &workload).1, "-READONLY\r\n:5\r\n", false),
         ] {
             for end in 0..text.len() {
                 assert_eq!(read(&text.as_bytes()[..end]), Ok(None), "{}", &text[..end]);

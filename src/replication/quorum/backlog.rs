@@ -84,7 +84,7 @@ impl BacklogEntry {
     }
 }
 
-#[cfg(any(test, feature = "internals"))]
+#[cfg(test)]
 impl BacklogEntry {
     /// An entry that counts as that many bytes, for code that does not look into it.
     pub(crate) fn sample(bytes: usize, group: Group, stored_at: Instant) -> BacklogEntry {

@@ -80,8 +80,6 @@ pub(crate) mod delay;
 pub(crate) mod dependency;
 mod durability;
 pub(crate) mod follower;
-#[cfg(feature = "internals")]
-pub(crate) mod internals;
 mod leader;
 mod link;
 pub(crate) mod progress;

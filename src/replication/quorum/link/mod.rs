@@ -12,8 +12,6 @@
 //! so a follower that restarts at any moment finds each of them ready to begin again.
 
 mod heartbeat;
-#[cfg(feature = "internals")]
-pub(super) mod internals;
 mod outbox;
 mod snapshot;
 mod stream;

@@ -1,1 +1,0 @@
-//! Nothing: the benchmarks are in `write.rs`.
