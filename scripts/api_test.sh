@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests /openapi.json as other programs use it, on a cluster of each mode: schemathesis tries the API by it, and a client that
-# openapi-python-client generates from it works; so does the client of examples/clients. What is checked is in tests/openapi/check.py.
+# openapi-python-client generates from it works. What is checked is in tests/openapi/check.py.
 # Takes about two minutes, and exits with 1 if a check fails.
 #
 #   scripts/api_test.sh                                        what `cargo build` has built
@@ -24,6 +24,6 @@ if [ ! -d "$packages/schemathesis" ]; then
   pip3 install --quiet --root-user-action=ignore --target "$packages" schemathesis==4.32.5 openapi-python-client==0.29.1
 fi
 
-PYTHONPATH=examples/clients:tests/dashboard:$(realpath "$packages") PYTHONDONTWRITEBYTECODE=1
+PYTHONPATH=tests/dashboard:$(realpath "$packages") PYTHONDONTWRITEBYTECODE=1
 export PYTHONPATH PYTHONDONTWRITEBYTECODE
 exec python3 tests/openapi/check.py "$(realpath "$program")"

@@ -9,8 +9,8 @@ PREFIX = "/quorate/"
 
 
 class PrefixProxy(ThreadingHTTPServer):
-    """`with PrefixProxy(port) as proxy:` ends it. While `read_status` or `write_status` is set, it responds to GET or
-    POST with that status and a page of its own."""
+    """`with PrefixProxy(port) as proxy:` ends it. While `write_status` is set, it responds to POST with that status
+    and a page of its own."""
 
     # A browser opens six connections at once for the page's modules.
     request_queue_size = 64
@@ -20,7 +20,6 @@ class PrefixProxy(ThreadingHTTPServer):
         self.node_port = node_port
         self.url = f"http://127.0.0.1:{self.server_port}{PREFIX}"
         self.paths: list[str] = []
-        self.read_status: int | None = None
         self.write_status: int | None = None
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
@@ -35,7 +34,7 @@ class Forwarder(BaseHTTPRequestHandler):
     server: PrefixProxy
 
     def do_GET(self) -> None:
-        self.forward(self.server.read_status)
+        self.forward(None)
 
     def do_POST(self) -> None:
         self.forward(self.server.write_status)

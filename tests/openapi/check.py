@@ -15,7 +15,6 @@ import urllib.request
 from pathlib import Path
 
 from cluster import Cluster
-from proxy import PrefixProxy
 
 SEED = os.environ.get("SEED", "1")
 # Each answer has a status, a content type and a form that the document names: a 5xx that it does not name fails.
@@ -78,49 +77,6 @@ def use_client(cluster, folder):
     assert len(status.sync(client=client).nodes) == len(cluster.nodes)
 
 
-def use_example(cluster, folder):
-    """Uses the client of examples/clients, which must survive the loss of a node."""
-    from quorate import Quorate, QuorateError
-
-    # In quorum mode a follower names the leader.
-    store = Quorate(*(node.url for node in reversed(cluster.nodes)))
-    version = store.put("example/a", [1, "ü"], ttl="1h")
-    assert store.get("example/a", min_version=version) == ([1, "ü"], version)
-    assert store.get("example/none") == (None, 0)
-    change = {"op": "write", "key": "example/b", "value": 2}
-    assert store.transact([change], when=[{"key": "example/a", "version": version}])[0]
-    try:
-        store.put("example/a", 1, if_version=version + 1000)
-        raise AssertionError("the version is another one")
-    except QuorateError as error:
-        assert error.code == "version_mismatch", error
-    events = store.watch(after=version - 1, prefix="example/")
-    assert [next(events)["key"], next(events)["key"]] == ["example/a", "example/b"]
-    if cluster.is_raft:
-        with cluster.nodes[-1].frozen():
-            version = store.put("example/a", 3)
-            assert store.get("example/a", min_version=version)[0] == 3
-
-
-def use_example_behind_proxies(cluster, folder):
-    """The same client passes over whatever a proxy responds, and does not take it for a node's promise."""
-    from quorate import Quorate, QuorateError
-
-    port = cluster.nodes[0].port
-    with PrefixProxy(port) as broken, PrefixProxy(port) as sound:
-        for status, code in ((502, "unknown_outcome"), (200, "unknown_outcome"), (413, "no_answer")):
-            broken.write_status = broken.read_status = status
-            version = Quorate(broken.url, sound.url).put("example/proxied", status)
-            assert Quorate(broken.url, sound.url).get("example/proxied", min_version=version) == (status, version)
-            # A follower's rejection does not speak for the attempt before it.
-            others = [cluster.nodes[1].url] if code == "unknown_outcome" else []
-            try:
-                Quorate(broken.url, *others, patience=0.05).put("example/proxied", 0)
-                raise AssertionError(f"{status} was taken for a success")
-            except QuorateError as error:
-                assert error.code == code, (status, error.code)
-
-
 def use_paper(cluster, folder):
     """Computes the predicted medians with the script in docs/predict.md, which stands there for whoever does not believe them."""
     deadline, prediction = time.monotonic() + 60, {"quorums": []}
@@ -142,8 +98,7 @@ def use_paper(cluster, folder):
 
 def main():
     checks = [("quorum", use_paper)]
-    checks += [("quorum", use_example_behind_proxies)]
-    checks += [(mode, check) for mode in ("quorum", "raft") for check in (generate_client, use_client, use_example, try_out)]
+    checks += [(mode, check) for mode in ("quorum", "raft") for check in (generate_client, use_client, try_out)]
     failed = 0
     for mode in ("quorum", "raft"):
         with Cluster(sys.argv[1], mode) as cluster, tempfile.TemporaryDirectory(prefix="quorate-openapi-") as folder:

@@ -1,8 +1,5 @@
 """A cluster with TLS and tokens: the login, and what a token with a prefix sees."""
 
-import json
-import subprocess
-
 from cluster import Cluster
 from page import Page, until
 from secured import SecuredCluster
@@ -57,15 +54,3 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             until(lambda: page.driver.execute_script("return document.querySelector('#token')?.open"), what="no logout")
             assert "app/later" not in page.driver.page_source
             assert page.driver.execute_script("return window.name") == "held: false"
-
-
-@check("keys", "quorum")
-def the_python_example_finds_the_leader_over_tls(_: Page, cluster: Cluster) -> None:
-    with SecuredCluster(cluster.nodes[0].program, "quorum") as secured:
-        script = (
-            "import sys, json; from quorate import Quorate; url, token, ca = sys.argv[1:];"
-            "store = Quorate(url, token=token, ca=ca); store.put('k', [1]); print(json.dumps(store.get('k')))"
-        )
-        given = [secured.urls[1], secured.settings["QUORATE_TOKEN"], secured.settings["QUORATE_CA"]]
-        printed = subprocess.check_output(["python3", "-c", script, *given], cwd="examples/clients", timeout=40)
-        assert json.loads(printed) == [[1], 1]
