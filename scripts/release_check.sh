@@ -43,14 +43,14 @@ part_search() { passes 1 cargo test --locked --release --lib millions_of_states 
 
 # Real processes that are killed and frozen under load.
 part_torture() {
-  passes 1 scripts/torture.sh
+  passes 1 cargo test --locked --release --test it random_kills_and_freezes_lose_no -- --ignored
   passes 1 scripts/torture_raft.sh
-  passes 1 scripts/lose_leaders.sh
+  passes 1 cargo test --locked --release --test it many_lost_leaders -- --ignored --nocapture
   POWER_CUTS=200 passes 1 cargo test --locked --release --test it power_cuts_under_16_writers
 }
 
 # The leader's memory over a million writes.
-part_soak() { passes 1 scripts/soak.sh; }
+part_soak() { passes 1 cargo test --locked --release --test it a_million_writes_beside -- --ignored; }
 
 # The files in contrib, with a real Prometheus.
 part_prometheus() {

@@ -405,7 +405,7 @@ fn a_stopped_follower_does_not_make_the_leader_grow() {
 }
 
 #[test]
-#[ignore = "takes minutes: scripts/soak.sh runs it on the release binary"]
+#[ignore = "takes minutes: `scripts/release_check.sh soak` runs it on the release binary"]
 fn a_million_writes_beside_a_stopped_follower_fit_200_mb() {
     let growth = leader_memory(1_000_000, &[]);
     assert!(growth.high_water_mb < 200.0, "{growth:?}");
@@ -459,7 +459,7 @@ fn leader_memory(writes: usize, settings: &[(&str, &str)]) -> Growth {
 }
 
 #[test]
-#[ignore = "as many rounds as one likes: scripts/torture.sh runs it on the release binary"]
+#[ignore = "as many rounds as one likes: `scripts/release_check.sh torture` runs it on the release binary"]
 fn random_kills_and_freezes_lose_no_acknowledged_write() {
     let rounds = knob("TORTURE_ROUNDS").unwrap_or(20);
     let seed = knob("TORTURE_SEED").unwrap_or_else(|| fastrand::u64(..));

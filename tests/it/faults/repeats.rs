@@ -249,7 +249,7 @@ fn a_lost_leader_leaves_no_write_of_a_survivor_unknown() {
 
 /// With the default settings: `LOST_LEADERS=50 FROZEN_LEADERS=20`.
 #[test]
-#[ignore = "as many leaders as one likes: scripts/lose_leaders.sh runs it on the release binary"]
+#[ignore = "as many leaders as one likes: `scripts/release_check.sh torture` runs it on the release binary"]
 fn many_lost_leaders_leave_no_write_of_a_survivor_unknown() {
     let kills = knob("LOST_LEADERS").unwrap_or(50) as usize;
     let freezes = knob("FROZEN_LEADERS").unwrap_or(20) as usize;

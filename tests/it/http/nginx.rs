@@ -1,4 +1,4 @@
-//! Clusters behind a real nginx, with its defaults and with the files in `contrib/nginx`. `scripts/nginx_test.sh` runs these.
+//! Clusters behind a real nginx, with its defaults and with the files in `contrib/nginx`. `.ci/run nginx` runs these.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -109,7 +109,7 @@ fn assert_has_largest(node: &Process) {
 }
 
 #[test]
-#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+#[ignore = "needs nginx: run .ci/run nginx"]
 fn quorum_mode_replicates_through_nginx() {
     for server in [DEFAULTS, SHIPPED] {
         let mut cluster = Cluster::start(1, 1, &[("WRITE_TIMEOUT", "30s")]);
@@ -132,7 +132,7 @@ fn quorum_mode_replicates_through_nginx() {
 }
 
 #[test]
-#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+#[ignore = "needs nginx: run .ci/run nginx"]
 fn raft_mode_replicates_through_nginx() {
     for server in [DEFAULTS, SHIPPED] {
         let settings = [
@@ -165,7 +165,7 @@ fn raft_mode_replicates_through_nginx() {
 }
 
 #[test]
-#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+#[ignore = "needs nginx: run .ci/run nginx"]
 fn clients_watch_and_keep_their_keys_through_nginx() {
     let cluster = Cluster::start(1, 1, &[]);
     for (server, prefix) in [(DEFAULTS, ""), (SHIPPED, ""), (SHIPPED, "/quorate")] {
@@ -208,7 +208,7 @@ fn two_clusters() -> (Members, Nginx) {
 
 /// Keeps out a request that reaches another cluster than the one that its path names.
 #[test]
-#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+#[ignore = "needs nginx: run .ci/run nginx"]
 fn clusters_behind_one_nginx_are_independent() {
     let (mut members, nginx) = two_clusters();
     let mut client = Client::new(nginx.addr, TIME_LIMIT);
@@ -256,7 +256,7 @@ fn clusters_behind_one_nginx_are_independent() {
 
 /// Keeps out a command or a page that leaves its cluster's prefix, and a mistyped name that looks like a missing key.
 #[test]
-#[ignore = "needs nginx: run scripts/nginx_test.sh"]
+#[ignore = "needs nginx: run .ci/run nginx"]
 fn commands_and_the_dashboard_work_below_the_prefix_of_a_cluster() {
     let (_members, nginx) = two_clusters();
     let get = ["get", "color", "--linearizable"];

@@ -20,7 +20,7 @@ blocks() {
 }
 
 if [ "$1" = --unfollowed ]; then
-  # scripts/docker_test.sh restores with compose, and scripts/nginx_test.sh tests several clusters.
+  # scripts/docker_test.sh restores with compose, and `.ci/run nginx` tests several clusters.
   for page in production security operations backup troubleshooting limits; do blocks $page; done |
     cut -d ' ' -f 1 | grep -Ev 'with-docker-compose/2|several-clusters' | sort -u |
     diff - <(grep -Eo '[a-z]+#[a-z0-9-]+/[0-9]+' "$0" | sort -u)
