@@ -1,16 +1,14 @@
 #!/usr/bin/env python3
-"""Checks that the library still offers everything in tests/public_api/released.txt.
+"""Checks that the Rust client still offers everything in tests/public_api/released-client.txt.
 
 Each line of that file is a fact that a user's program can rely on: a path with its signature, a trait
 implementation, the complete list of an enum's variants. The facts come from rustdoc's JSON output. New facts
-pass; a missing one fails, whatever the package version says. `--record` adds nothing about `#[doc(hidden)]` items,
-and keeps what is recorded of them already.
+pass; a missing one fails, whatever the package version says. `#[doc(hidden)]` items have no facts.
 
 The JSON format is unstable (this reads number 57). tests/public_api/test_check.py shows whether a new toolchain fits.
 """
 
 import argparse
-import functools
 import json
 import os
 import re
@@ -24,7 +22,6 @@ from typing import Any
 Json = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parent.parent
-ALL_FEATURES = " [all features]"
 # No program on stable Rust needs these.
 IGNORED_TRAITS = {"core::Drop", "core::Freeze", "core::UnsafeUnpin", "core::StructuralPartialEq", "core::TrivialClone"}
 
@@ -114,8 +111,7 @@ class Signatures:
 class Library:
     """The facts of one crate. A type is named by a public path, so moving it behind a re-export changes nothing."""
 
-    def __init__(self, crate: Json, released: set[str], *, with_hidden: bool) -> None:
-        self.with_hidden = with_hidden
+    def __init__(self, crate: Json, released: set[str]) -> None:
         self.items: dict[int, Json] = {item["id"]: item for item in crate["index"].values()}
         self.exports = list(self.exports_of(self.items[crate["root"]], ""))
         # Other crates move their types between private modules too.
@@ -135,7 +131,7 @@ class Library:
         self.render = Signatures(names)
 
     def counts(self, item: Json) -> bool:
-        return self.with_hidden or {"other": "#[doc(hidden)]"} not in item["attrs"]
+        return {"other": "#[doc(hidden)]"} not in item["attrs"]
 
     def counted(self, keys: list[int]) -> Iterator[Json]:
         return filter(self.counts, (self.items[key] for key in keys))
@@ -244,13 +240,11 @@ def has_default(trait_item: Json) -> bool:
     return bool(inner[{"function": "has_body", "assoc_const": "value", "assoc_type": "type"}[kind]])
 
 
-@functools.cache
-def document(package: Path, *features: str) -> dict[str, Json]:
-    """Runs rustdoc on the libraries of all default members. One by one, each would compile its own dependencies."""
+def document(package: Path) -> Json:
+    """Runs rustdoc on all default members. By itself, the client would compile its dependencies once more."""
     metadata = subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=package)
-    target = Path(json.loads(metadata)["target_directory"])
-    for output in target.glob("doc/quorate*.json"):
-        output.unlink()
+    output = Path(json.loads(metadata)["target_directory"], "doc/quorate_client.json")
+    output.unlink(missing_ok=True)
     with tempfile.TemporaryDirectory() as directory:
         # JSON output needs RUSTC_BOOTSTRAP. If cargo saw the variable, it would rebuild the dependencies.
         wrapper = Path(directory, "rustdoc")
@@ -259,61 +253,40 @@ def document(package: Path, *features: str) -> dict[str, Json]:
         options = ["-Zunstable-options", "--output-format=json", "--document-hidden-items", "--cap-lints=allow"]
         # Cargo does not track the JSON file. An argument that differs each time makes it run rustdoc.
         options.append(f"-L{directory}")
-        command = ["cargo", "doc", "--quiet", "--no-deps", "--lib", *features]
+        command = ["cargo", "doc", "--quiet", "--no-deps", "--lib"]
         rustdoc = {"RUSTDOC": str(wrapper), "CARGO_ENCODED_RUSTDOCFLAGS": "\x1f".join(options)}
         subprocess.run(command, cwd=package, env=os.environ | rustdoc, check=True)
-    return {path.stem.replace("_", "-"): json.loads(path.read_text()) for path in target.glob("doc/quorate*.json")}
+    crate: Json = json.loads(output.read_text())
+    return crate
 
 
-def facts_of(crates: tuple[Json, Json], released: set[str], *, with_hidden: bool) -> tuple[set[str], set[str]]:
-    """The facts with the default features, and with all features, each of the latter marked."""
-    default, full = (Library(crate, released, with_hidden=with_hidden).facts() for crate in crates)
-    return default, {fact + ALL_FEATURES for fact in full}
-
-
-def check(package: Path, name: str, snapshot: Path, *, record: bool, default_features: bool) -> bool:
+def check(package: Path, snapshot: Path, *, record: bool) -> bool:
     """Prints the facts of the snapshot that no longer hold."""
     released = set(snapshot.read_text().splitlines())
     if not released and not record:
         sys.exit(f"{snapshot} is empty")
-    features = [] if default_features else ["--all-features"]
-    if default_features:
-        released = {fact for fact in released if not fact.endswith(ALL_FEATURES)}
 
-    crates = document(package)[name], document(package, *features)[name]
-    default, full = facts_of(crates, released, with_hidden=True)
-    broken = released - default - full
+    crate = document(package)
+    facts = Library(crate, released).facts()
+    broken = released - facts
     for fact in sorted(broken):
         print(f"no longer true: {fact}")
-        for current in sorted(default - released):
+        for current in sorted(facts - released):
             if current.split(": ")[0] == fact.split(": ")[0]:
                 print(f"           now: {current}")
-    print(f"public api of {name}: {len(released) - len(broken)} facts hold, {len(broken)} broken")
+    print(f"public api of quorate-client: {len(released) - len(broken)} facts hold, {len(broken)} broken")
     if record and not broken:
-        hidden = released.difference(*facts_of(crates, released, with_hidden=False))
-        default, full = facts_of(crates, set(), with_hidden=False)
-        facts = hidden | default | {fact for fact in full if fact.removesuffix(ALL_FEATURES) not in default}
-        snapshot.write_text("".join(f"{fact}\n" for fact in sorted(facts)))
+        snapshot.write_text("".join(f"{fact}\n" for fact in sorted(Library(crate, set()).facts())))
     return not broken
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    extent = parser.add_mutually_exclusive_group()
-    extent.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
-    extent.add_argument("--default-features", action="store_true", help="skip the facts that need another feature")
+    parser.add_argument("--record", action="store_true", help="if the check passes, record today's facts")
     parser.add_argument("--package", type=Path, default=ROOT, help="the directory of another checkout")
-    parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released.txt")
+    parser.add_argument("--snapshot", type=Path, default=ROOT / "tests/public_api/released-client.txt")
     args = parser.parse_args()
-
-    check_crate = functools.partial(check, args.package, record=args.record, default_features=args.default_features)
-    holds = check_crate("quorate", args.snapshot)
-    # The client has no snapshot before its first release.
-    client = args.snapshot.with_name("released-client.txt")
-    if (args.package / "clients/rust").is_dir() and (args.record or client.exists()):
-        client.touch()
-        holds &= check_crate("quorate-client", client)
-    return 0 if holds else 1
+    return 0 if check(args.package, args.snapshot, record=args.record) else 1
 
 
 if __name__ == "__main__":

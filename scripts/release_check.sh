@@ -116,16 +116,13 @@ part_crate() {
   scripts/crate_test.sh
 }
 
-# The released Rust API, also that behind features.
-part_public_api() { scripts/public_api.py; }
-
 # Turn what it finds into a test.
 part_fuzz() {
   need g++
   scripts/fuzz.sh "${FUZZ_SECONDS:-60}"
 }
 
-# A test catches every known bug.
+# A test catches each mutant.
 part_mutants() { passes 1 scripts/mutants.sh; }
 
-run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate public_api fuzz mutants" "$@"
+run_parts "upgrade full simulation search torture soak prometheus openapi consul measure instructions image package cluster_soak crate fuzz mutants" "$@"

@@ -6,7 +6,7 @@ import unittest
 from pathlib import Path
 
 SCRIPT = Path(__file__).resolve().parents[2] / "scripts/public_api.py"
-MANIFEST = '[package]\nname = "quorate"\nversion = "{}"\nedition = "2024"\n[features]\nextra = []\n[workspace]\n'
+MANIFEST = '[package]\nname = "quorate-client"\nversion = "{}"\nedition = "2024"\n[features]\nextra = []\n[workspace]\n'
 RELEASED = """
 pub mod store { mod inner { #[derive(Clone)] pub struct Key(u8); } pub use inner::Key; }
 pub fn get(key: &store::Key) -> Option<u32> { None }
@@ -14,7 +14,6 @@ pub fn stop() {}
 pub mod namesake { pub struct Stats; }
 mod private { pub struct Stats { pub count: u8 } }
 pub fn stats() -> private::Stats { private::Stats { count: 0 } }
-#[cfg(feature = "extra")] pub fn fuzz() {}
 pub struct Limits { pub bytes: u64 }
 impl Limits { pub const fn check(&self) {} }
 pub enum Mode { Quorum, Raft { voters: u8 } }
@@ -25,7 +24,7 @@ pub trait Timer { fn sleep(&self); }
 BREAKING = [
     ("pub fn stop() {}", "", "stop: fn()"),
     ("pub fn stop", '#[cfg(feature = "extra")] pub fn stop', "stop: fn()"),
-    ("pub fn fuzz", "fn fuzz", "fuzz: fn()"),
+    ("pub fn stop", "#[doc(hidden)] pub fn stop", "stop: fn()"),
     ("Option<u32>", "Option<u64>", "get: fn(&store::Key) -> core::Option<u32>"),
     ("bytes: u64", "bytes: u64, pub keys: u64", "Limits: has exactly"),
     ("bytes: u64", "bytes: u64, keys: u64", "Limits: has exactly"),
@@ -47,7 +46,6 @@ COMPATIBLE = [
     ("First", "First, Second"),
     ("fn sleep", "fn wake(&self) {} fn sleep"),
     ("pub fn stop", "pub use store::Key; pub fn start() {} pub const fn stop"),
-    ('#[cfg(feature = "extra")]', ""),
 ]
 HIDDEN = """
 #[doc(hidden)] pub mod testing { pub struct Probe; }
@@ -60,7 +58,7 @@ impl Limits { #[doc(hidden)] pub fn probe(&self) -> testing::Probe { testing::Pr
 class Check(unittest.TestCase):
     def setUp(self) -> None:
         self.package = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.snapshot = self.package / "released.txt"
+        self.snapshot = self.package / "released-client.txt"
         self.snapshot.touch()
         (self.package / "src").mkdir()
         self.assertEqual(self.check(RELEASED, "0.1.0", "--record").returncode, 0)
@@ -90,12 +88,10 @@ class Check(unittest.TestCase):
             self.assertEqual(result.returncode, 0, result.stdout)
         self.assertIn("start: fn()", self.snapshot.read_text())
 
-    def test_hidden_items_are_not_recorded_and_recorded_ones_stay(self) -> None:
+    def test_hidden_items_are_not_recorded(self) -> None:
         recorded = self.snapshot.read_text()
-        source = RELEASED.replace("pub fn stop", "#[doc(hidden)] pub fn stop") + HIDDEN
-        self.assertEqual(self.check(source, "0.2.0", "--record").returncode, 0)
+        self.assertEqual(self.check(RELEASED + HIDDEN, "0.2.0", "--record").returncode, 0)
         self.assertEqual(self.snapshot.read_text(), recorded)
-        self.assertEqual(self.check(source.replace("fn stop", "fn halt"), "0.2.0").returncode, 1)
 
 
 if __name__ == "__main__":
