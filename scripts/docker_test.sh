@@ -13,7 +13,7 @@
 #
 # With QUORATE_BIN, it compiles nothing: the image is the Dockerfile's last stage around that binary, as in the tarball.
 #
-# Needs a Docker engine, curl, jq, zsh, Python with `requests`, `docker compose` and `docker-compose`; where no registry of images is in
+# Needs a Docker engine, curl, jq, zsh, Python, `docker compose` and `docker-compose`; where no registry of images is in
 # reach, also what scripts/base_images.sh needs. It installs Debian's docker-registry, and runs one on loopback.
 # Image, project and ports are its own, so it runs beside a cluster that is up. Whatever
 # happens it leaves no container, network, volume or image behind. Images and layers of the build cache that were there before
@@ -244,10 +244,8 @@ serves_the_host() {
     fail "status does not reach all nodes from a container: $shown"
   fi
   on_host bench --leader "$leader" --writes 50 --warmup 5 "$@" >>"$log" 2>&1 || fail "bench --leader has failed on the host"
-  PYTHONPATH=examples/clients python3 -B -c 'import quorate, sys; quorate.Quorate(sys.argv[1], patience=10).put("greeting", 1)' \
-    "$follower" >>"$log" 2>&1 || fail "the Python client does not write through a follower"
   curl --silent --fail --output /dev/null "$follower/faults" || fail "ALLOW_FAULTS has not reached $inside"
-  ok "from the host, 421 responses, status, bench --leader and the Python client use the published ports"
+  ok "from the host, 421 responses, status and bench --leader use the published ports"
 }
 
 is_healthy() { [ "$(docker inspect --format '{{.State.Health.Status}}' "$(container "$1")")" = healthy ]; }

@@ -53,7 +53,7 @@ impl Session {
     /// Sends a request that is safe to repeat until a node has done or rejected it. The response may be an error.
     pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<Response, CliError> {
         let deadline = Instant::now() + self.timeout * TIMEOUTS_MAX;
-        Ok(self.client.exchange(deadline, || request.clone()).await?.1.into())
+        Ok(self.client.exchange(deadline, || request.clone()).await?.1)
     }
 
     /// The same for a request that must succeed.

@@ -22,11 +22,15 @@ const SLOT_BYTES: usize = size_of::<KeyChange>() + 8;
 /// A key before or after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyState {
+    /// It does not exist.
     Absent,
     /// A lease or a session holds it.
     Held,
+    /// An ordinary key.
     Stored {
+        /// Its value.
         value: Value,
+        /// The TTL that it was written with.
         ttl: Option<Ttl>,
     },
 }
@@ -40,6 +44,7 @@ impl KeyState {
         if is_held { KeyState::Held } else { KeyState::Stored { value, ttl } }
     }
 
+    /// The value of an ordinary key.
     pub fn value(&self) -> Option<&Value> {
         if let KeyState::Stored { value, .. } = self { Some(value) } else { None }
     }
@@ -48,10 +53,15 @@ impl KeyState {
 /// A change that the history keeps. At least one of its two states has a value.
 #[derive(Clone, Debug)]
 pub struct KeyChange {
+    /// The key.
     pub key: Key,
+    /// The version of the change.
     pub version: Version,
+    /// The versions of its transaction.
     pub group: Group,
+    /// What it replaced.
     pub before: KeyState,
+    /// What it left.
     pub after: KeyState,
     /// Why the key was deleted, if it was.
     pub reason: Option<DeleteReason>,

@@ -29,6 +29,7 @@ mod ages;
 pub(crate) mod backup;
 mod checksum;
 mod collections;
+#[expect(missing_docs, reason = "its verbs and fields are those of Consul's API")]
 pub mod consul;
 mod entry;
 mod expiry;

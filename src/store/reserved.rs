@@ -22,11 +22,6 @@ pub(crate) fn is_internal_name(key: &str) -> bool {
     is_reserved(key) || key.starts_with(PROBE_PREFIX)
 }
 
-/// Returns true if a request that compares, reads or deletes this key can only mean a legacy key. Nodes send such requests for leases and ties.
-pub(super) fn is_legacy_name(key: &str) -> bool {
-    is_reserved(key) && record_of(&Entry { key: key.into(), version: 0, change: Change::DELETE }).is_none()
-}
-
 /// Returns true if a listing or watch of `prefix` includes the entry. What a node itself wrote is only for those who ask for it by name.
 pub(crate) fn is_shown(entry: &Entry, prefix: &str) -> bool {
     !is_internal(entry) || shows_records(prefix)

@@ -134,7 +134,9 @@ async fn begin(
     let get = async |target: &str| {
         let started = Download::start(&format!("{url}{target}"), &[], credentials, idle_timeout).await;
         match started.map_err(|error| error.error(url, Effect::Read))? {
-            Downloaded::Refused(answer) => Ok::<_, CliError>(Downloaded::Refused(answer.check_origin(url, Effect::Read)?)),
+            Downloaded::Refused(answer) => {
+                Ok::<_, CliError>(Downloaded::Refused(answer.check_origin(url, Effect::Read)?))
+            }
             begun @ Downloaded::Begun(_) => Ok(begun),
         }
     };

@@ -7,7 +7,9 @@ use crate::store::{Change, Intent, KeptKeys, Key, RetryKey, Transaction, Version
 /// A change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
+    /// A write or delete of one key.
     Write(Operation),
+    /// Comparisons, and the operations that depend on them.
     Transaction(Arc<Transaction>),
     /// Becomes a transaction at the leader.
     Intent(Arc<Intent>),

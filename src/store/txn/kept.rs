@@ -19,7 +19,9 @@ use crate::store::{Change, Draft, Key, Ttl, json_len};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeptKeys {
+    /// In the branch that is taken if all comparisons hold.
     pub then: Vec<Key>,
+    /// In the other branch.
     pub otherwise: Vec<Key>,
 }
 

@@ -23,7 +23,12 @@ const DELETE_RESULT_BYTES: usize = 32;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Intent {
     /// Deletes the keys of clients that begin with `prefix`. Its outcome has one result for each.
-    DeletePrefix { prefix: String, retry: Option<RetryKey> },
+    DeletePrefix {
+        /// Empty for all keys.
+        prefix: String,
+        /// Makes it idempotent.
+        retry: Option<RetryKey>,
+    },
     /// Changes nothing unless the leases exist that this many operations at the end of `otherwise` read. That is a third outcome, next to
     /// the two branches.
     RequireLeases(usize, Transaction),

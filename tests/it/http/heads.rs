@@ -205,7 +205,7 @@ async fn no_request_is_smuggled_with_both_length_headers() {
 /// Most clients send all of a request before they read, and report a reset instead of the response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_is_still_sending_can_read_its_rejection() {
-    let token = |config: &mut quorate::config::Config| config.cluster_token = Some("s3cret".into());
+    let token = |config: &mut quorate::config::Config| config.security.cluster_token = Some("s3cret".into());
     let cluster = InProcess::tuned(1, 1, token).await;
     // More than the kernel's buffers hold, so sending ends only if the node reads on.
     let upload = vec![b'y'; 8 << 20];

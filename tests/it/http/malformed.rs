@@ -2,15 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate::wire::HttpClient;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::in_process::{InProcess, wait_until};
 use crate::support::processes::TIME_LIMIT;
-use crate::support::raw::{Raw, post_bytes, raw, read_answer};
+use crate::support::raw::{AS_PEER, Raw, post_bytes, raw, read_answer};
 
 const JSON: &str = "content-type: application/json\r\n";
 
@@ -336,12 +334,14 @@ async fn connections_above_the_limit_wait_for_their_turn() {
 async fn forged_and_stale_messages_change_nothing() {
     let cluster = InProcess::start(2, 2).await;
     cluster.write("k", "1").await;
+    let headers = format!("{JSON}{AS_PEER}");
     let before = cluster.contents().await;
     let (_, health) = cluster.get(1, "/health").await;
     let epoch = health["epoch"].as_str().unwrap().to_owned();
     // No epoch at all: the refusal tells what is promised and who this is.
     let ask = format!("{{\"epoch\":\"0-0000000000000000\",\"leader\":\"http://{}\"}}", cluster.addr(0));
-    let (status, promise) = cluster.post(1, "/promise", &ask).await;
+    let response = raw(cluster.addr(1), &post_bytes("/promise", &headers, ask.as_bytes())).await;
+    let (status, promise) = (response.status, response.json());
     assert_eq!((status, &promise["promised"]), (409, &json!(epoch)), "{promise}");
     let incarnation = promise["incarnation"].as_str().unwrap().to_owned();
 
@@ -366,16 +366,17 @@ async fn forged_and_stale_messages_change_nothing() {
             ("/heartbeat", heartbeat(header.clone())),
             ("/snapshot", snapshot(header.clone())),
         ] {
-            let answer = raw(cluster.addr(1), &post_bytes(path, JSON, body.as_bytes())).await;
+            let answer = raw(cluster.addr(1), &post_bytes(path, &headers, body.as_bytes())).await;
             let json = assert_error(&answer, 409, error, path);
             assert!(json["message"].is_string());
             assert_unchanged(&cluster, &before, &format!("{error} {path}")).await;
         }
     }
-    let answer = raw(cluster.addr(1), &post_bytes("/pull", JSON, pull(restarted.clone()).as_bytes())).await;
+    let answer =
+        raw(cluster.addr(1), &post_bytes("/pull", &headers, pull(restarted.clone()).as_bytes())).await;
     assert_error(&answer, 409, "restarted", "/pull");
     let promise = format!("{{\"epoch\":\"1-00000000000000ff\",\"leader\":\"http://{}\"}}", cluster.addr(0));
-    let answer = raw(cluster.addr(1), &post_bytes("/promise", JSON, promise.as_bytes())).await;
+    let answer = raw(cluster.addr(1), &post_bytes("/promise", &headers, promise.as_bytes())).await;
     assert_error(&answer, 409, "stale_epoch", "/promise");
 
     for path in ["/replicate", "/heartbeat", "/promise", "/snapshot", "/pull", "/peek"] {
@@ -387,10 +388,10 @@ async fn forged_and_stale_messages_change_nothing() {
             (b"{\"header\":{\"epoch\":7,\"to\":\"x\"}}", "wrong types"),
             (b"\xff\xfe", "not UTF-8"),
         ] {
-            let answer = raw(cluster.addr(1), &post_bytes(path, JSON, body)).await;
+            let answer = raw(cluster.addr(1), &post_bytes(path, &headers, body)).await;
             assert_error(&answer, 400, "invalid_request", &format!("{what} to {path}"));
         }
-        let answer = raw(cluster.addr(1), &post_bytes(path, "", b"{}")).await;
+        let answer = raw(cluster.addr(1), &post_bytes(path, AS_PEER, b"{}")).await;
         assert_error(&answer, 415, "unsupported_media_type", path);
     }
     // What it holds already it acknowledges again, and nothing more comes of it.
@@ -403,7 +404,7 @@ async fn forged_and_stale_messages_change_nothing() {
         (200, json!({"status": "success", "node_id": "follower-1", "applied_through": 1}))
     );
     // A leader is nobody's follower.
-    let answer = raw(cluster.addr(0), &post_bytes("/promise", JSON, ask.as_bytes())).await;
+    let answer = raw(cluster.addr(0), &post_bytes("/promise", &headers, ask.as_bytes())).await;
     assert_error(&answer, 421, "not_follower", "/promise to the leader");
     assert_unchanged(&cluster, &before, "garbage").await;
     cluster.write("k", "2").await;
@@ -433,11 +434,11 @@ async fn only_who_has_the_token_is_a_peer() {
     }
     assert_unchanged(&cluster, &before, "no token").await;
     cluster.write("k", "2").await;
-    let peer = HttpClient::new(TIME_LIMIT, Some("s3cret")).unwrap();
-    let url = format!("http://{}/peek", cluster.addr(1));
+    let peek =
+        post_bytes("/peek", &format!("{JSON}{AS_PEER}authorization: Bearer s3cret\r\n"), br#"{"key":"k"}"#);
     wait_until("the peer's question is answered", || async {
-        let answer = peer.post(&url, &[], Bytes::from_static(b"{\"key\":\"k\"}")).await.unwrap();
-        answer.status == 200 && serde_json::from_slice::<Value>(&answer.body).unwrap()["value"] == 2
+        let answer = raw(cluster.addr(1), &peek).await;
+        answer.status == 200 && answer.json()["value"] == 2
     })
     .await;
     cluster.stop_all().await;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, TIME_LIMIT, TOKEN};
-use crate::support::raw::{raw, read_answer};
+use crate::support::raw::{AS_PEER, raw, read_answer};
 
 fn request(line: &str, headers: &str, body: &str) -> String {
     format!("{line} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n{body}", body.len())
@@ -32,7 +32,7 @@ async fn statuses(addr: SocketAddr, answered: Option<&str>, packet: &str) -> Vec
 async fn check_every_request(addr: SocketAddr, peek: &str) {
     let (key, write) = (r#"{"key":"k"}"#, r#"{"key":"k","value":1}"#);
     let anonymous = "host: x\r\ncontent-type: application/json\r\n";
-    let trusted = format!("{anonymous}authorization: Bearer {TOKEN}\r\n");
+    let trusted = format!("{anonymous}{AS_PEER}authorization: Bearer {TOKEN}\r\n");
     let foreign = trusted.replace("host: x", "host: other.example\r\norigin: http://other.example");
     let oversized = |line: &str| format!("{line} HTTP/1.1\r\n{trusted}content-length: 9000000000\r\n\r\n");
     let rejected: [(String, u16); 10] = [

@@ -15,6 +15,8 @@ type Facts = BTreeSet<String>;
 
 /// Error codes whose responses have no body. Every error of every route lists them, too often for `excused.json`.
 const RETIRED_ERRORS: [&str; 3] = ["uri_too_long", "head_too_large", "http_version_not_supported"];
+/// A status that the recording lists only for nodes before 0.3.0, on every route that writes.
+const RETIRED_STATUS: &str = "501";
 
 fn gone(then: &Facts, now: &Facts) -> Differences {
     assert!(!then.is_empty(), "the recording was not understood");
@@ -63,9 +65,8 @@ fn operation_facts(document: &Value, route: &str, method: &str) -> Facts {
         facts.extend((parameter["required"] != true).then(|| format!("{path} is optional")));
         add_schema(&mut facts, document, &path, &parameter["schema"]);
     }
-    for (status, message) in
-        fields(&operation["responses"]).chain([(&"request".to_owned(), &operation["requestBody"])])
-    {
+    let responses = fields(&operation["responses"]).filter(|(status, _)| *status != RETIRED_STATUS);
+    for (status, message) in responses.chain([(&"request".to_owned(), &operation["requestBody"])]) {
         facts.insert(status.clone());
         facts.extend(fields(&message["headers"]).map(|(name, _)| format!("{status} header {name}")));
         for (media_type, content) in fields(&message["content"]) {

@@ -37,16 +37,6 @@ impl Consul {
         self.cluster.leader_of_all()
     }
 
-    /// Takes one lock more than 0.3.0 can list in a session. Returns the session.
-    pub(crate) fn hold_17_locks(&self) -> String {
-        let leader = &self.cluster.nodes[self.leader()];
-        let id = session(leader, "");
-        for nth in 0..17 {
-            assert_eq!(done(leader, &format!("PUT /v1/kv/lock{nth}?acquire={id}"), ""), true);
-        }
-        id
-    }
-
     pub(crate) fn follower(&self) -> &Process {
         &self.cluster.nodes[(self.leader() + 1) % 3]
     }

@@ -56,7 +56,7 @@ async fn hello(play: &Play, id: StorageId, at: Sender) -> Result<HelloReply, Ref
     ask(play, PeerPath::RaftHello, HelloRequest { from: introduction(id, at), is_probe: false }).await
 }
 
-fn heartbeat(sender: Option<Sender>, acknowledged: Option<LogId>) -> bytes::Bytes {
+fn heartbeat(sender: Sender, acknowledged: Option<LogId>) -> bytes::Bytes {
     let body = AppendEntriesRequest {
         vote: Vote::new_committed(1, 2),
         prev_log_id: None,
@@ -331,7 +331,7 @@ async fn assert_member_3_stays_away(play: &Play) {
         node_id: "n3".into(),
         url: url(3),
         was_member: false,
-        start: super::played::START,
+        start: START,
         is_replica: false,
     };
     let joined: Result<JoinReply, Refusal> = ask(play, PeerPath::RaftJoin, join).await;

@@ -1,6 +1,6 @@
 //! A follower returns with its directory: what it claims to hold, what it is sent, and the space that this takes.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::features::state_hash::write_with_fault;
 use crate::support::durable::Durable;

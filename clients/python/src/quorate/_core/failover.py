@@ -187,7 +187,9 @@ class Call:
         is_outage = self._nodes.has_reached_one or is_cut_off or status in (408, 429) or status >= 499
         message = f"the response is not a quorate node's: status {status}: {excerpt!r}"
         is_forwarded = not 300 <= status < 499 or status == 408
-        return self._failed(Failure(message, is_forwarded, is_lasting=status == 413 or not is_outage), status)
+        # No node and no proxy takes a request that is too large at another try.
+        is_lasting = status in (413, 414, 431) or not is_outage
+        return self._failed(Failure(message, is_forwarded, is_lasting=is_lasting), status)
 
     def _judge(self, node: Node, reply: Reply) -> Json | _Miss:
         """Returns the body of a success, and raises a rejection that ends the call."""
