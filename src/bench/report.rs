@@ -11,7 +11,6 @@
 //! ```
 
 mod axis;
-pub mod chart;
 mod gallery;
 pub mod numbers;
 mod page;
