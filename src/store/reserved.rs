@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::consul::is_record_name;
 use super::idempotency::key::forgotten_by;
 use super::lease::{LEASE_PREFIX, split_tie};
-use super::{Change, Entry, Key, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Version, Versioned};
+use super::{Entry, Key, LeaseId, PROBE_PREFIX, RETRY_PREFIX, Store, Version, Versioned};
 
 /// Returns true if clients cannot write the key: other keys may depend on what it holds.
 pub(crate) fn is_reserved(key: &str) -> bool {

@@ -104,14 +104,6 @@ fn delete_all(nodes: &Nodes, expected: &mut Expected) {
     expected.deleted.retain(|key| key != "_quorate/retry/snapshot-job");
 }
 
-/// A backup of the recorded cluster.
-fn backup_with_legacy_keys() -> tempfile::NamedTempFile {
-    let (archive, _) = recorded::<Expected>("raft-reserved-keys.tar.gz").remove(0);
-    let backup = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&backup, Nodes::open(&archive, &[]).get(0, "/backup").text).unwrap();
-    backup
-}
-
 #[test]
 fn legacy_keys_survive_records_snapshots_and_restores_until_they_are_deleted() {
     let (archive, mut expected) = recorded::<Expected>("raft-reserved-keys.tar.gz").remove(0);

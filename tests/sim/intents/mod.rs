@@ -36,7 +36,7 @@ pub const VERSIONS: u64 = 100;
 /// A healed cluster has this long to end all sessions and to expire the ballast.
 const SETTLING: Duration = Duration::from_secs(60);
 
-pub const MUST_HAPPEN: [&str; 28] = [
+pub const MUST_HAPPEN: [&str; 25] = [
     "locks acquired",
     "locks denied",
     "locks confirmed",

@@ -56,7 +56,7 @@ async fn hello(play: &Play, id: StorageId, at: Sender) -> Result<HelloReply, Ref
     ask(play, PeerPath::RaftHello, HelloRequest { from: introduction(id, at), is_probe: false }).await
 }
 
-fn heartbeat(sender: Sender, acknowledged: Option<LogId>) -> bytes::Bytes {
+fn heartbeat(acknowledged: Option<LogId>) -> bytes::Bytes {
     let body = AppendEntriesRequest {
         vote: Vote::new_committed(1, 2),
         prev_log_id: None,
@@ -64,7 +64,7 @@ fn heartbeat(sender: Sender, acknowledged: Option<LogId>) -> bytes::Bytes {
         leader_commit: None,
     };
     let header = RaftHeader { cluster_id: CLUSTER.into(), from: 2, to: ME };
-    encode(&Message { header, sender, acknowledged, body })
+    encode(&Message { header, sender: sender(2, 1, 7), acknowledged, body })
 }
 
 /// A peer that does as it is asked, and says who it is where it is asked; `places` says who is at which address.
@@ -189,9 +189,9 @@ async fn a_member_that_is_told_that_a_later_start_of_it_runs_stops() {
 async fn a_member_that_holds_less_than_it_acknowledged_stops() {
     let play = Play::start().await;
     for acknowledged in [None, Some(log_id((0, 0))), Some(log_id((1, 1)))] {
-        assert!(play.raft.handle(PeerPath::RaftAppend, heartbeat(None, acknowledged)).await.is_ok());
+        assert!(play.raft.handle(PeerPath::RaftAppend, heartbeat(acknowledged)).await.is_ok());
     }
-    let lost = play.raft.handle(PeerPath::RaftAppend, heartbeat(None, Some(log_id((1, 2))))).await;
+    let lost = play.raft.handle(PeerPath::RaftAppend, heartbeat(Some(log_id((1, 2))))).await;
     assert_eq!(lost.unwrap_err().reason, RefusalReason::Reverted);
     play.until("it stops", Play::is_stopping).await;
 }

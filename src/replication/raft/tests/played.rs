@@ -67,7 +67,7 @@ fn id_at(url: &PeerUrl) -> StorageId {
 }
 
 /// The start of every played node.
-pub(super) const START: Start = Start { number: 1, id: 1 };
+pub(super) const START: Start = Start { number: 1, id: 7 };
 
 /// Of node 4, which has no data.
 pub(super) fn join_request() -> JoinRequest {
