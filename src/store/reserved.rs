@@ -114,6 +114,7 @@ impl Store {
 mod tests {
     use super::super::{Ttl, Value};
     use super::*;
+    use crate::store::Change;
     use crate::store::idempotency::key::floor_at;
 
     fn put(name: &str, version: u64, ttl: Option<&str>) -> Entry {

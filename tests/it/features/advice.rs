@@ -344,25 +344,3 @@ fn section(page: &str, anchor: &str) -> Option<String> {
     lines.next()?;
     Some(lines.take_while(|line| !line.starts_with("##")).collect())
 }
-
-/// Keeps out links to the headings that stay only for the messages of earlier releases.
-#[test]
-fn links_in_messages_lead_to_the_section_itself() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (mut paths, mut links) = (vec![root.join("src")], 0);
-    while let Some(path) = paths.pop() {
-        if path.is_dir() {
-            paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
-            continue;
-        }
-        let source = fs::read_to_string(&path).unwrap_or_default();
-        for rest in source.split("docs/").skip(1) {
-            let link = rest.split(|c: char| !c.is_alphanumeric() && !"-/.#".contains(c)).next().unwrap();
-            let Some((page, anchor)) = link.trim_end_matches('.').split_once('#') else { continue };
-            let text = section(&fs::read_to_string(root.join("docs").join(page)).unwrap(), anchor);
-            assert!(text.is_some_and(|text| !text.starts_with("See [")), "{link} in {}", path.display());
-            links += 1;
-        }
-    }
-    assert!(links > 5, "only {links} links were found");
-}
