@@ -50,7 +50,7 @@ pub(crate) use upkeep::SecurityStatus;
 /// Under `PEER_TLS=prefer`, the time for which a peer gets plain messages before TLS is tried again.
 const PLAIN_TIME: Duration = Duration::from_secs(3);
 
-/// The cryptography. It is passed explicitly, so that a program which embeds a node keeps its own default.
+/// The cryptography of every TLS connection.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
 /// A file, and the setting or option that names it.

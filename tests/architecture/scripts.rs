@@ -16,18 +16,8 @@ fn named_scripts() -> BTreeSet<PathBuf> {
     let text: String = pages.iter().map(read).collect();
     let words: BTreeSet<&str> = text.split(|c: char| !c.is_alphanumeric() && !"._-".contains(c)).collect();
     let is_named = |path: &PathBuf| words.contains(path.file_name().unwrap().to_str().unwrap());
-    let all = ["scripts", "contrib", "examples"].into_iter().flat_map(|directory| files(directory, ""));
-    let named: Vec<PathBuf> =
-        all.filter(|path| path.extension().is_some_and(|ending| ending == "sh")).filter(is_named).collect();
-
-    // Of two scripts with one name, the manual means the one whose path it gives.
-    let has_namesake =
-        |path: &PathBuf| named.iter().any(|other| other != path && other.file_name() == path.file_name());
-    named
-        .iter()
-        .filter(|path| !has_namesake(path) || text.contains(path.to_str().unwrap()))
-        .cloned()
-        .collect()
+    let all = ["scripts", "contrib"].into_iter().flat_map(|directory| files(directory, ".sh"));
+    all.filter(is_named).collect()
 }
 
 /// Keeps out a `--help` that is taken for a directory, or ignored, and starts a build or a benchmark.

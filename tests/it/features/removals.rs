@@ -30,7 +30,7 @@ fn a_removed_learner_is_not_admitted_again_by_any_leader() {
         members.nodes[leader].post("/write", &json!({"key": "k", "value": 1}))?;
         let snapshot =
             std::fs::read_to_string(members.folder().join(format!("n{leader}/snapshot"))).unwrap_or_default();
-        if snapshot.contains(r#"{"snapshot":3,"#) { Ok(()) } else { Err(snapshot) }
+        if snapshot.contains(r#""removed":["#) { Ok(()) } else { Err(snapshot) }
     });
     members.kill(&[0, 1, 2]);
     members.restart(&[0, 1, 2]);

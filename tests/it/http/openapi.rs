@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, TIME_LIMIT, TOKEN, until};
+use crate::support::raw::AS_PEER;
 
 const METHODS: [&str; 4] = ["get", "post", "put", "delete"];
 const RELAY: &str = "/api/nodes/{node_id}/{path}";
@@ -366,10 +367,11 @@ fn check_any(document: &mut Document, node: &Process) {
     {
         let (_, operation) = document.operation("POST", &path).unwrap();
         assert!(operation["requestBody"]["content"]["application/json"].is_object(), "{path}");
-        let token = "authorization: Bearer it-token\r\n";
-        assert_eq!(document.check_with(node, "POST", &path, token, "{}").0, 415, "{path}");
-        document.check(node, "POST", &path, "{}");
-        document.check(node, "POST", &path, "{");
+        let untyped = format!("authorization: Bearer it-token\r\n{AS_PEER}");
+        assert_eq!(document.check_with(node, "POST", &path, &untyped, "{}").0, 415, "{path}");
+        let typed = format!("{untyped}content-type: application/json\r\n");
+        document.check_with(node, "POST", &path, &typed, "{}");
+        document.check_with(node, "POST", &path, &typed, "{");
         if path == "/write" {
             let large = " ".repeat((1 << 20) + 1);
             assert_eq!(document.check(node, "POST", &path, &large).0, 413);

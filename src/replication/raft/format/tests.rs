@@ -132,8 +132,9 @@ fn snapshots_keep_their_json() {
 
     let part =
         format!(r#"{{"vote":{LEADER},"sending":1,"number":0,"records":[["head",{head}]],"is_last":false}}"#);
+    let sender = r#"{"url":"http://a:1","start":{"number":1,"id":3}}"#;
     let message = pinned::<Message<RaftSnapshotPart>, Message<RaftSnapshotPart>>(&format!(
-        r#"{{"header":{{"cluster_id":"c","from":7,"to":8}},"acknowledged":{LOG_ID},"body":{part}}}"#
+        r#"{{"header":{{"cluster_id":"c","from":7,"to":8}},"sender":{sender},"acknowledged":{LOG_ID},"body":{part}}}"#
     ));
     assert_eq!(message.acknowledged, log_id());
     let reply = pinned::<SnapshotPartReply, SnapshotPartReply>;

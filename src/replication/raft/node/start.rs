@@ -92,12 +92,6 @@ pub(crate) async fn start(
     let folder = settings.member.data_dir.clone();
     let failed = |error: String| StartError::Load { folder: folder.display().to_string(), error };
     let Joining { is_replica, lookup, cluster_name, listens_on_loopback } = joining;
-    // The settings of a program that embeds a node were checked without the `VOTER` of its environment.
-    if is_replica
-        && (settings.member.peers.is_empty() || settings.member.bootstrap || settings.restore.is_some())
-    {
-        return Err(failed("VOTER=0 needs PEERS, and neither BOOTSTRAP nor RESTORE_FROM".to_owned()));
-    }
     let mut rng = fastrand::Rng::with_seed(env.seed);
     // A storage id is never 0: in a command of the log, that stands for a write without an identity.
     let (storage_id, new_cluster_id) = (rng.u64(1..STORAGE_ID_MAX), format!("{:016x}", rng.u64(..)));

@@ -152,6 +152,7 @@ async fn envelopes_may_have_unknown_fields() {
     let play = Play::start().await;
     let message = json!({
         "header": {"cluster_id": CLUSTER, "from": 2, "to": ME},
+        "sender": {"url": url(2), "start": START},
         "body": {"vote": leader(), "entries": []},
     });
     for path in [PeerPath::RaftAppend, PeerPath::RaftHeartbeat] {
