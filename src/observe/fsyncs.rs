@@ -29,65 +29,79 @@ pub(crate) struct TimedWrite {
     pub is_trial: bool,
     /// The followers with a disk that were up. One that returns later shows the length of its outage, not of an fsync.
     pub disks: usize,
-    /// Of a trial: the times until the first, second, … follower held it and all before it.
+    /// Of a trial: the times until the first, second, … follower held all that a `disk` write would wait for.
     pub held_us: Vec<u64>,
     /// The times until the first, second, … follower had it on disk.
     pub synced_us: Vec<u64>,
 }
 
-/// The newest timed writes.
-#[derive(Default)]
-pub(crate) struct FsyncTimer {
-    /// In the order of their versions, with the time at which each was stored.
-    timed: VecDeque<(Version, Instant, TimedWrite)>,
+/// The newest timed writes. A `Goal` is what a follower must have to count for one of them.
+pub(crate) struct FsyncTimer<Goal> {
+    /// In the order of their versions.
+    timed: VecDeque<Timed<Goal>>,
 }
 
-impl FsyncTimer {
+struct Timed<Goal> {
+    version: Version,
+    goal: Goal,
+    stored_at: Instant,
+    write: TimedWrite,
+}
+
+impl<Goal: Copy> FsyncTimer<Goal> {
+    /// Nothing is timed yet.
+    pub(crate) fn new() -> FsyncTimer<Goal> {
+        FsyncTimer { timed: VecDeque::new() }
+    }
+
     /// Times a write that goes to this many disks, unless it is a trial that is not due. Returns true if it does.
-    pub(crate) fn begin(&mut self, version: Version, is_trial: bool, disks: usize, now: Instant) -> bool {
+    pub(crate) fn begin(
+        &mut self,
+        version: Version,
+        goal: Goal,
+        is_trial: bool,
+        disks: usize,
+        now: Instant,
+    ) -> bool {
         let recent =
-            |nth: usize| self.timed.iter().nth_back(nth).filter(|(_, at, _)| now < *at + RUN_INTERVAL);
-        let is_syncing = || recent(0).is_some_and(|(.., last)| last.synced_us.len() < last.disks);
+            |nth: usize| self.timed.iter().nth_back(nth).filter(|timed| now < timed.stored_at + RUN_INTERVAL);
+        let is_syncing = || recent(0).is_some_and(|last| last.write.synced_us.len() < last.write.disks);
         if disks == 0 || is_trial && (recent(RUN_TRIALS - 1).is_some() || is_syncing()) {
             return false;
         }
+
         while self.timed.len() >= TIMED_MAX
-            || self.timed.len() >= TIMED_MIN && self.timed[0].1 + AGE_MAX < now
+            || self.timed.len() >= TIMED_MIN && self.timed[0].stored_at + AGE_MAX < now
         {
             self.timed.pop_front();
         }
-        self.timed.push_back((version, now, TimedWrite { is_trial, disks, ..TimedWrite::default() }));
+        let write = TimedWrite { is_trial, disks, ..TimedWrite::default() };
+        self.timed.push_back(Timed { version, goal, stored_at: now, write });
         true
     }
 
-    /// Records up to which version each follower with a disk holds everything. It is called for every acknowledgement.
-    pub(crate) fn held(&mut self, through: impl Iterator<Item = Version>, now: Instant) {
-        if let Some((version, at, write)) = self.timed.back_mut()
+    /// Records how many followers with a disk hold the trial in flight. It is called for every acknowledgement.
+    pub(crate) fn held(&mut self, count: impl FnOnce(Goal) -> usize, now: Instant) {
+        if let Some(Timed { goal, stored_at, write, .. }) = self.timed.back_mut()
             && write.is_trial
             && write.held_us.len() < write.disks
         {
-            let ranks = through.filter(|through| through >= version).count().max(write.held_us.len());
-            write.held_us.resize(ranks, micros(now - *at));
+            write.held_us.resize(count(*goal).max(write.held_us.len()), micros(now - *stored_at));
         }
     }
 
-    /// Records up to which version each follower has everything on disk.
-    pub(crate) fn synced(&mut self, mut through: Vec<Version>, now: Instant) {
-        through.sort_unstable();
-        for (rank, through) in through.into_iter().rev().enumerate() {
-            let end = self.timed.partition_point(|(version, ..)| *version <= through);
-            let newest_first = self.timed.range_mut(..end).rev();
-            for (_, at, write) in
-                newest_first.take_while(|(.., write)| write.synced_us.len() == rank && rank < write.disks)
-            {
-                write.synced_us.push(micros(now - *at));
-            }
+    /// Records how many followers have synced each write. Nothing has changed for the versions up to `above`.
+    pub(crate) fn synced(&mut self, above: Version, count: impl Fn(Goal) -> usize, now: Instant) {
+        let first = self.timed.partition_point(|timed| timed.version <= above);
+        for Timed { goal, stored_at, write, .. } in self.timed.range_mut(first..) {
+            let ranks = count(*goal).clamp(write.synced_us.len(), write.disks);
+            write.synced_us.resize(ranks, micros(now - *stored_at));
         }
     }
 
     /// The writes, oldest first, as far as this many disks go.
     pub(crate) fn writes(&self, disks: usize) -> Vec<TimedWrite> {
-        let mut writes = Vec::from_iter(self.timed.iter().map(|(.., write)| write.clone()));
+        let mut writes = Vec::from_iter(self.timed.iter().map(|timed| timed.write.clone()));
         writes.iter_mut().for_each(|write| write.synced_us.truncate(disks));
         writes
     }
@@ -99,14 +113,28 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
+    /// Counts the followers that have a version, from the newest of each.
+    fn among<const N: usize>(newest: [Version; N]) -> impl Fn(Version) -> usize {
+        move |version| newest.iter().filter(|newest| **newest >= version).count()
+    }
+
+    #[test]
+    fn a_write_above_a_gap_is_timed_by_itself() {
+        let (mut timer, start) = (FsyncTimer::new(), Instant::now());
+        assert!(timer.begin(1, 1, false, 1, start) && timer.begin(2, 2, false, 1, start));
+        timer.synced(0, |version| usize::from(version == 2), start + MS);
+        timer.synced(0, among([2]), start + 9 * MS);
+        assert_eq!(Vec::from_iter(timer.writes(1).iter().map(|write| write.synced_us[0])), [9_000, 1_000]);
+    }
+
     #[test]
     fn each_quorum_gets_the_time_of_its_last_follower() {
-        let (mut timer, start) = (FsyncTimer::default(), Instant::now());
-        assert!(timer.begin(1, true, 3, start));
-        timer.held([1, 1, 0].into_iter(), start + MS);
-        assert!(timer.begin(2, false, 3, start + MS));
-        timer.synced(vec![1, 0, 0], start + 2 * MS);
-        timer.synced(vec![1, 2, 0], start + 7 * MS);
+        let (mut timer, start) = (FsyncTimer::new(), Instant::now());
+        assert!(timer.begin(1, 1, true, 3, start));
+        timer.held(among([1, 1, 0]), start + MS);
+        assert!(timer.begin(2, 2, false, 3, start + MS));
+        timer.synced(0, among([1, 0, 0]), start + 2 * MS);
+        timer.synced(0, among([1, 2, 0]), start + 7 * MS);
         let trial =
             TimedWrite { is_trial: true, disks: 3, held_us: vec![1_000; 2], synced_us: vec![2_000, 7_000] };
         assert_eq!(
@@ -118,20 +146,20 @@ mod tests {
 
     #[test]
     fn an_outage_is_no_fsync() {
-        let (mut timer, start) = (FsyncTimer::default(), Instant::now());
-        assert!(timer.begin(1, false, 1, start));
-        timer.synced(vec![1, 0], start + MS);
-        timer.synced(vec![1, 1], start + 9_000 * MS);
+        let (mut timer, start) = (FsyncTimer::new(), Instant::now());
+        assert!(timer.begin(1, 1, false, 1, start));
+        timer.synced(0, among([1, 0]), start + MS);
+        timer.synced(0, among([1, 1]), start + 9_000 * MS);
         assert_eq!(timer.writes(2)[0].synced_us, [1_000]);
     }
 
     #[test]
     fn trials_follow_one_another_in_runs() {
-        let (mut timer, start) = (FsyncTimer::default(), Instant::now());
+        let (mut timer, start) = (FsyncTimer::new(), Instant::now());
         // A write each millisecond, and an fsync takes two.
         let trials = Vec::from_iter((2..1_000_u32).filter(|nth| {
-            timer.synced(vec![Version::from(nth - 2)], start + *nth * MS);
-            timer.begin(Version::from(*nth), true, 1, start + *nth * MS)
+            timer.synced(0, among([Version::from(nth - 2)]), start + *nth * MS);
+            timer.begin(Version::from(*nth), Version::from(*nth), true, 1, start + *nth * MS)
         }));
         assert_eq!(trials, [2, 4, 6, 8, 10, 502, 504, 506, 508, 510]);
     }

@@ -14,8 +14,8 @@
 //! write survives. The cluster must then become complete again before the next loss: a restarted node is blank until
 //! the others have restored it.
 //!
-//! A follower may have a disk. A write with `durability=disk` is answered once W followers have synced it and all before it, so it
-//! survives a power cut of all nodes, with up to W − 1 disks lost. A clean stop of all nodes loses no write at all.
+//! A follower may have a disk. A write with `durability=disk` is answered once W followers have synced it, and every
+//! `memory` write that was acknowledged before it began. So it survives a power cut of all nodes, with up to W − 1 disks lost. A clean stop of all nodes loses no write at all.
 //!
 //! ```text
 //!  client ── POST /write ──▶ leader: lock { admission · version · backlog · store · tally }

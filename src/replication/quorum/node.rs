@@ -229,8 +229,11 @@ impl Quorum {
             Side::Leader(shared) => shared,
             Side::Follower(node) => return Err(WriteFailure::NotLeader { leader: node.leader_url() }),
         };
-        let durability = shared.durability_of(request.durability).await;
-        shared.submit(request, durability).await
+        let asked = request.durability.unwrap_or(shared.default_durability());
+        let durability = shared.durability_of(asked).await;
+        let committed = shared.submit(request, durability).await?;
+        shared.note_acknowledged(committed.written.version, asked);
+        Ok(committed)
     }
 
     /// Stores a write and waits for its quorum.

@@ -86,7 +86,7 @@ pub(crate) struct Progress {
     brought: Option<Brought>,
     /// The id of the data directory with which it promised last. It outlasts a restart, as the directory does.
     directory: Option<Incarnation>,
-    synced: Version,
+    synced: VersionSet,
     missed: u32,
     missed_max: u32,
     /// It answers heartbeats, and does not refuse them.
@@ -125,7 +125,7 @@ impl Progress {
             held: VersionSet::default(),
             brought: None,
             directory: None,
-            synced: 0,
+            synced: VersionSet::default(),
             missed: 0,
             missed_max,
             reachable: false,
@@ -184,7 +184,12 @@ impl Progress {
 
     /// It has synced every version up to this one; `None` without a disk. It counts only if [`Progress::is_complete`].
     pub(crate) fn synced(&self) -> Option<Version> {
-        self.directory.map(|_| self.synced)
+        self.on_disk().map(VersionSet::through)
+    }
+
+    /// All versions that it has synced, also above a gap; `None` without a disk.
+    pub(crate) fn on_disk(&self) -> Option<&VersionSet> {
+        self.directory.map(|_| &self.synced)
     }
 
     /// A later leader finds every version up to this one here, if it finds any data. Without a disk a restart leaves none.
@@ -192,11 +197,9 @@ impl Progress {
         self.synced().unwrap_or(self.held.through())
     }
 
-    /// Records that it has synced every version up to `through`. Returns whether that is new.
-    pub(crate) fn note_synced(&mut self, through: Version) -> bool {
-        let is_new = self.directory.is_some() && through > self.synced;
-        self.synced = self.synced.max(through);
-        is_new
+    /// Records that it has synced every version up to `through`, and the ranges `above`. Returns whether that is new.
+    pub(crate) fn note_synced(&mut self, through: Version, above: &[(Version, Version)]) -> bool {
+        self.synced.extend(through, above) && self.directory.is_some()
     }
 
     /// Records how long a heartbeat took.
@@ -348,7 +351,7 @@ impl Progress {
         self.state = LinkState::Unknown;
         self.incarnation = None;
         self.held = VersionSet::default();
-        self.synced = 0;
+        self.synced = VersionSet::default();
         self.confirmed = 0;
         self.brought = None;
         self.failing = None;

@@ -22,6 +22,13 @@ impl VersionSet {
         VersionSet { through, above: BTreeMap::new() }
     }
 
+    /// Every version up to `through`, and these ranges in any order.
+    pub(crate) fn new(through: Version, ranges: &[(Version, Version)]) -> VersionSet {
+        let mut versions = VersionSet::default();
+        versions.extend(through, ranges);
+        versions
+    }
+
     /// Every version up to this one is in the set.
     pub(crate) fn through(&self) -> Version {
         self.through
@@ -32,10 +39,54 @@ impl VersionSet {
         self.above.len()
     }
 
+    /// The first and last version of each range above `through`.
+    pub(crate) fn above(&self) -> Vec<(Version, Version)> {
+        self.above.iter().map(|(first, last)| (*first, *last)).collect()
+    }
+
     /// Returns true if `version` is in the set.
     pub(crate) fn contains(&self, version: Version) -> bool {
-        version <= self.through
-            || self.above.range(..=version).next_back().is_some_and(|(_, last)| version <= *last)
+        self.covers(version, version)
+    }
+
+    fn covers(&self, first: Version, last: Version) -> bool {
+        last <= self.through || self.above.range(..=first).next_back().is_some_and(|(_, end)| last <= *end)
+    }
+
+    /// Returns true if `other` has every version of this set.
+    pub(crate) fn is_subset(&self, other: &VersionSet) -> bool {
+        self.through <= other.through && self.above.iter().all(|(first, last)| other.covers(*first, *last))
+    }
+
+    /// Adds every version up to `through`, and these ranges. Returns whether any was missing.
+    pub(crate) fn extend(&mut self, through: Version, ranges: &[(Version, Version)]) -> bool {
+        let mut is_new = self.insert_range(1, through);
+        for (first, last) in ranges {
+            is_new |= self.insert_range(*first, *last);
+        }
+        is_new
+    }
+
+    fn insert_range(&mut self, mut first: Version, mut last: Version) -> bool {
+        if first > last || self.covers(first, last) {
+            return false;
+        }
+
+        // It swallows the ranges that it overlaps or touches.
+        while let Some((&begin, &end)) = self.above.range(..=last.saturating_add(1)).next_back()
+            && end.saturating_add(1) >= first
+        {
+            self.above.remove(&begin);
+            first = first.min(begin);
+            last = last.max(end);
+        }
+
+        if first <= self.through + 1 {
+            self.through = last;
+        } else {
+            self.above.insert(first, last);
+        }
+        true
     }
 
     /// Adds `version`. Returns whether it was missing.
@@ -89,7 +140,28 @@ mod tests {
 
     use super::*;
 
+    fn any_set() -> impl Strategy<Value = (u64, Vec<(u64, u64)>)> {
+        (0u64..10, proptest::collection::vec((1u64..30, 1u64..30), 0..4))
+    }
+
+    fn plain((through, ranges): &(u64, Vec<(u64, u64)>)) -> BTreeSet<u64> {
+        (1..=*through).chain(ranges.iter().flat_map(|(first, last)| *first..=*last)).collect()
+    }
+
     proptest! {
+        #[test]
+        fn a_union_agrees_with_plain_sets(one in any_set(), other in any_set()) {
+            let mut union = VersionSet::new(one.0, &one.1);
+            let is_subset = plain(&other).is_subset(&plain(&one));
+            prop_assert_eq!(VersionSet::new(other.0, &other.1).is_subset(&union), is_subset);
+            prop_assert_eq!(union.extend(other.0, &other.1), !is_subset);
+
+            let mut expected = VersionSet::default();
+            plain(&one).union(&plain(&other)).for_each(|version| _ = expected.insert(*version));
+            prop_assert_eq!(&VersionSet::new(union.through(), &union.above()), &expected);
+            prop_assert_eq!(union, expected);
+        }
+
         #[test]
         fn agrees_with_a_plain_set(base in 0u64..5, inserts in proptest::collection::vec(1u64..40, 0..80)) {
             let mut versions = VersionSet::through_only(base);

@@ -141,6 +141,9 @@ impl ReplicateReply {
         if let Some(version) = self.synced_through {
             writer.text(r#","synced_through":"#).number(version);
         }
+        if !self.synced_above.is_empty() {
+            writer.text(r#","synced_above":"#).any(&self.synced_above);
+        }
         writer.finish().into_bytes()
     }
 }
@@ -203,14 +206,14 @@ mod tests {
                 writer.finish().into_bytes()
             };
             let json = written(CompactWriter::replicate(header, b, c, &groups));
-            check(&ReplicateRequest { header, floor: b, stable: c, groups, sync_through: None, entries: entries.clone() }, &json);
+            check(&ReplicateRequest { header, floor: b, stable: c, groups, sync_through: None, synced_above: Vec::new(), entries: entries.clone() }, &json);
             let json = written(CompactWriter::snapshot_page(header, b, c));
             let part = SnapshotPart::Page { number: c, entries: entries.clone() };
             check(&SnapshotRequest { header, snapshot: b, part }, &json);
             let (status, next) = (Success::Success, entries.last().map(|last| last.key.to_string()));
             let reply = PullReply { status, node_id: "n".into(), next, entries };
             check(&reply, &reply.to_json());
-            let reply = ReplicateReply { status, node_id: "n".into(), applied_through: a, applied_in_us: Some(b), synced_through: rng.bool().then_some(c) };
+            let reply = ReplicateReply { status, node_id: "n".into(), applied_through: a, applied_in_us: Some(b), synced_through: rng.bool().then_some(c), synced_above: vec![(a, b); rng.usize(..3)] };
             check(&reply, &reply.to_json());
         }
     }

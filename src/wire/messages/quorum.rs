@@ -203,9 +203,12 @@ pub(crate) struct ReplicateRequest {
     /// The groups of several entries among them, in the order of the entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Group>,
-    /// In place of entries: wait a moment for every version up to this one, and sync before responding.
+    /// In place of entries, asks for a sync. It is the lowest version that the leader does not know as synced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_through: Option<Version>,
+    /// The ranges of versions above that one which the leader does know as synced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub synced_above: Vec<(Version, Version)>,
     /// The entries, in any order; but those of a group follow one another.
     pub entries: Vec<WireEntry>,
 }
@@ -225,6 +228,9 @@ pub(crate) struct ReplicateReply {
     /// Every version up to this one is on the follower's disk, in a complete state of this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synced_through: Option<Version>,
+    /// In the response to a request for a sync: further ranges of versions that are on that disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub synced_above: Vec<(Version, Version)>,
 }
 
 /// `POST /heartbeat`: a sign of life.

@@ -79,9 +79,11 @@ fn two_runs_of_one_seed_are_the_same() {
     seeds::run_twice(&[3, 17, 4_242], |seed| run_seed(seed, false));
 }
 
-const MUST_HAPPEN_WITH_DISKS: [&str; 19] = [
+const MUST_HAPPEN_WITH_DISKS: [&str; 21] = [
     "power cuts",
     "power cuts during a change of followers",
+    "power cuts with an acknowledged write above a gap",
+    "writes that a disk write has saved",
     "power cuts during a commit",
     "power cuts during the fsync of a file",
     "unsynced writes lost",

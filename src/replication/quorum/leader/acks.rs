@@ -102,7 +102,7 @@ impl Shared {
             }
         }
 
-        self.release_synced(core);
+        self.release_synced(core, 0);
         self.links()[link].sync.notify_one();
         self.serve_if_ready(core);
         self.update_roster(core);

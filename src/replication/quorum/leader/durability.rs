@@ -13,7 +13,7 @@ use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::recovery_quorum;
-use crate::replication::quorum::syncs::Ticket;
+use crate::replication::quorum::syncs::{SyncGoal, Ticket};
 use crate::replication::reason::Reason;
 use crate::store::{Group, Version};
 use crate::wire::Incarnation;
@@ -36,9 +36,9 @@ impl Shared {
         self.membership.disk.durability
     }
 
-    /// The durability of a request that asks for this one, or for none.
-    pub(crate) async fn durability_of(&self, asked: Option<Durability>) -> Durability {
-        match asked.unwrap_or(self.default_durability()) {
+    /// The durability of a request that asks for this one.
+    pub(crate) async fn durability_of(&self, asked: Durability) -> Durability {
+        match asked {
             Durability::Memory if !self.allows_memory.load(Ordering::Relaxed) => {
                 Box::pin(self.allow_memory()).await
             }
@@ -70,6 +70,21 @@ impl Shared {
 
         self.wake_links(core.record.announce_memory_writes());
         Ok(())
+    }
+
+    /// Records that a client is about to be told of `version`. The leader's own writes do not come here.
+    pub(crate) fn note_acknowledged(&self, version: Version, durability: Durability) {
+        if durability == Durability::Memory {
+            self.acknowledged_in_memory.fetch_max(version, Ordering::Release);
+        }
+    }
+
+    /// What a follower must have synced to count for the `disk` write that gets `version` now.
+    ///
+    /// Earlier `disk` writes are saved already, or not acknowledged yet. Waiting for them too would make every
+    /// write as slow as the longest delay before it.
+    pub(super) fn goal_of_write(&self, version: Version) -> SyncGoal {
+        SyncGoal { version, through: self.acknowledged_in_memory.load(Ordering::Acquire) }
     }
 
     /// The version up to which a later leader finds everything, even after a power cut of all nodes.
@@ -135,7 +150,14 @@ impl Shared {
         now: Instant,
     ) {
         let is_disk = durability == Durability::Disk;
-        let is_timed = is_sampled && core.fsyncs.begin(group.last, !is_disk, self.disks_up(core), now);
+        let is_timed = is_sampled
+            && core.fsyncs.begin(
+                group.last,
+                self.goal_of_write(group.last),
+                !is_disk,
+                self.disks_up(core),
+                now,
+            );
         let step = (self.settings.limits.max_tail / SYNCS_PER_TAIL).max(1);
         if is_disk || is_timed || (group.first - 1) / step < group.last / step {
             self.want_sync(core, group.last);
@@ -146,16 +168,23 @@ impl Shared {
     pub(super) fn time_held(&self, core: &mut Core, now: Instant) {
         let members = core.progress.iter().take(self.follower_count());
         let disks = members.filter(|progress| progress.is_complete() && progress.directory().is_some());
-        core.fsyncs.held(disks.map(|progress| progress.held().through()), now);
+        core.fsyncs.held(|goal| disks.filter(|progress| goal.is_within(progress.held())).count(), now);
     }
 
-    /// Records what `link`'s follower reports as synced.
-    pub(crate) fn synced(&self, link: usize, incarnation: Incarnation, through: Option<Version>) {
+    /// Records what `link`'s follower reports as synced: every version up to `through`, and the ranges `above`.
+    pub(crate) fn synced(
+        &self,
+        link: usize,
+        incarnation: Incarnation,
+        through: Option<Version>,
+        above: &[(Version, Version)],
+    ) {
         let Some(through) = through else { return };
         let core = &mut *self.core.lock();
         let progress = &mut core.progress[link];
-        if progress.incarnation() == Some(incarnation) && progress.note_synced(through) {
-            self.release_synced(core);
+        let known = progress.synced().unwrap_or(0);
+        if progress.incarnation() == Some(incarnation) && progress.note_synced(through, above) {
+            self.release_synced(core, known);
             self.advance_watches(core);
             self.notify_reads();
         }
@@ -174,39 +203,30 @@ impl Shared {
         }
     }
 
-    fn synced_versions(&self, core: &Core) -> Vec<Version> {
-        self.members(core)
-            .iter()
-            .filter(|progress| progress.is_complete())
-            .filter_map(Progress::synced)
-            .collect()
-    }
-
-    /// Responds to the requests whose quorum has synced now.
-    pub(super) fn release_synced(&self, core: &mut Core) {
-        let synced = self.synced_versions(core);
+    /// Responds to the requests whose quorum has synced now. Nothing has changed for the versions up to `above`.
+    pub(super) fn release_synced(&self, core: &mut Core, above: Version) {
+        let count = |goal| count_synced(&core.progress[..self.follower_count()], goal);
         // A client that has disconnected needs no response.
-        core.syncs.release(&synced, |waiter, acks| _ = waiter.send(acks));
-        core.fsyncs.synced(synced, Instant::now());
+        core.syncs.release(above, count, |waiter, acks| _ = waiter.send(acks));
+        core.fsyncs.synced(above, count, Instant::now());
     }
 
-    /// Waits until `quorum` followers have synced every version up to `version`. Either way it returns how many have.
+    /// Waits until `quorum` followers have reached `goal`. Either way it returns how many have.
     pub(super) async fn wait_synced(
         &self,
-        version: Version,
+        goal: SyncGoal,
         quorum: usize,
         deadline: Instant,
     ) -> Result<usize, usize> {
-        let acks =
-            |core: &Core| self.synced_versions(core).into_iter().filter(|synced| *synced >= version).count();
+        let acks = |core: &Core| count_synced(self.members(core), goal);
         let (waiter, released) = oneshot::channel();
         let _waiting = {
             let core = &mut *self.core.lock();
             if acks(core) >= quorum {
                 return Ok(acks(core));
             }
-            self.want_sync(core, version);
-            Waiting(self, core.syncs.wait(version, quorum, waiter))
+            self.want_sync(core, goal.version);
+            Waiting(self, core.syncs.wait(goal, quorum, waiter))
         };
         match timeout_at(deadline, released).await {
             Ok(Ok(acks)) => Ok(acks),
@@ -235,4 +255,10 @@ impl Shared {
         let core = self.core.lock();
         core.fsyncs.writes(self.disks_up(&core))
     }
+}
+
+/// The followers that are in sync, and have reached `goal` on their disks.
+fn count_synced(members: &[Progress], goal: SyncGoal) -> usize {
+    let on_disk = members.iter().filter(|progress| progress.is_complete()).filter_map(Progress::on_disk);
+    on_disk.filter(|synced| goal.is_within(synced)).count()
 }

@@ -21,7 +21,7 @@ mod status;
 mod wait;
 mod write;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
 use super::record::{Record, Wanted};
 use super::recovery::Wait;
-use super::syncs::Syncs;
+use super::syncs::{SyncGoal, Syncs};
 use super::tally::Tally;
 use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
@@ -90,7 +90,7 @@ pub(super) struct Core {
 
     /// Selects the writes whose acknowledgements are timed.
     sampler: Sampler,
-    fsyncs: FsyncTimer,
+    fsyncs: FsyncTimer<SyncGoal>,
 
     /// The reason why a starting leader waits; `None` once it has its store.
     waiting_for: Option<Wait>,
@@ -114,7 +114,7 @@ pub(super) struct LinkHandle {
 
 /// The state that the leader's tasks and requests share.
 pub(super) struct Shared {
-    /// The versions of the followers, and the features in use.
+    /// The builds of the followers.
     pub versions: Versions,
     pub(super) settings: LeaderSettings,
     /// `CLUSTER_NAME`.
@@ -134,6 +134,9 @@ pub(super) struct Shared {
     write_quorum: AtomicUsize,
     /// Writes may be acknowledged from memory: it is the default, or W followers have recorded it.
     allows_memory: AtomicBool,
+    /// The newest version that a client was told of with `durability=memory`. Later `disk` writes save it, and
+    /// all before it.
+    acknowledged_in_memory: AtomicU64,
     /// Held while W changes.
     quorum_turn: tokio::sync::Mutex<()>,
     /// In the order of `FOLLOWERS`, then those of earlier lists. Made once, when recovery has a store.
@@ -198,7 +201,7 @@ impl Shared {
             backlog: Backlog::new(1, settings.limits.backlog_max_bytes),
             tally: Tally::new(1, settings.tally_slots()),
             syncs: Syncs::new(),
-            fsyncs: FsyncTimer::default(),
+            fsyncs: FsyncTimer::new(),
             record: Record::default(),
             progress: progress.collect(),
             snapshots: 0,
@@ -231,6 +234,7 @@ impl Shared {
             start_wait_ends: Instant::now() + starting::START_WAIT,
             write_quorum: AtomicUsize::new(membership.write_quorum),
             allows_memory: AtomicBool::new(durability == Durability::Memory),
+            acknowledged_in_memory: AtomicU64::new(0),
             quorum_turn: tokio::sync::Mutex::default(),
             membership,
             links: OnceLock::new(),

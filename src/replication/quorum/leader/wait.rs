@@ -7,6 +7,7 @@ use crate::mode::Durability;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::record::Wanted;
+use crate::replication::quorum::syncs::SyncGoal;
 use crate::store::Version;
 
 /// Why a wait ended before its condition held.
@@ -78,7 +79,10 @@ impl Shared {
             .map(|(Dependency::Version(version) | Dependency::Absence(version))| *version)
             .max();
         let Some(newest) = newest.filter(|_| durability == Durability::Disk) else { return Ok(()) };
-        self.wait_synced(newest, needed, deadline).await.map(drop).map_err(|acks| Waited::Deadline { acks })
+        self.wait_synced(SyncGoal::prefix(newest), needed, deadline)
+            .await
+            .map(drop)
+            .map_err(|acks| Waited::Deadline { acks })
     }
 
     /// Waits until `check` succeeds, or fails for a reason other than time.

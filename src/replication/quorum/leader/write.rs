@@ -18,6 +18,7 @@ use crate::mode::Durability;
 use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::quorum::backlog::{BacklogEntry, Constraints, Size};
 use crate::replication::quorum::dependency::Dependency;
+use crate::replication::quorum::syncs::SyncGoal;
 use crate::store::{Action, Companion, Entry, Group, Operation, Version};
 pub(super) use bookkeeping::serving_bits;
 use precondition::FailedPrecondition;
@@ -115,20 +116,21 @@ impl Shared {
 
         let quorum = self.quorum_of(options.quorum);
         let acks = core.open_tally(group, quorum);
-        Stored { version: group.last, quorum, durability: options.durability, acks }
+        let on_disk = (options.durability == Durability::Disk).then(|| self.goal_of_write(group.last));
+        Stored { version: group.last, quorum, on_disk, acks }
     }
 
     /// Has the links send what was stored to all followers, and waits until its quorum holds it.
     pub(super) async fn replicate(&self, stored: Stored, deadline: Instant) -> Result<Written, WriteFailure> {
-        let Stored { version, quorum, durability, .. } = stored;
+        let Stored { version, quorum, on_disk, .. } = stored;
 
         // Only now that the lock is released: each link takes it as soon as it wakes.
         self.wake_streams();
         self.notify_reads();
 
         let mut acks = self.held_by_quorum(stored, deadline).await;
-        if durability == Durability::Disk {
-            acks = Box::pin(self.wait_synced(version, quorum, deadline)).await;
+        if let Some(goal) = on_disk {
+            acks = Box::pin(self.wait_synced(goal, quorum, deadline)).await;
         }
 
         match acks {
@@ -209,7 +211,8 @@ pub(super) struct Stored {
     pub version: Version,
     /// The number of followers that it waits for.
     pub quorum: usize,
-    pub durability: Durability,
+    /// What those must have synced, unless it is a `memory` write.
+    pub on_disk: Option<SyncGoal>,
     /// Receives the number of followers that hold it, once these are enough.
     pub acks: oneshot::Receiver<usize>,
 }

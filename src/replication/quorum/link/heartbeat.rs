@@ -145,7 +145,7 @@ impl Link {
         {
             Ok(reply) => {
                 self.shared.core.lock().progress[self.index].note_round_trip(sent_at.elapsed());
-                self.shared.synced(self.index, to, reply.synced_through);
+                self.shared.synced(self.index, to, reply.synced_through, &[]);
                 self.shared.stalled(self.index, to, reply.stalled);
                 self.alive(to, round);
                 Ok(())
@@ -188,7 +188,7 @@ impl Link {
     pub(super) fn promised(&self, reply: &PromiseReply) {
         let mut core = self.shared.core.lock();
         if let Some(claim) = &reply.complete {
-            // Followers before 0.4.0 check less.
+            // The history may have changed since the request, by which the follower has judged.
             if let Err(problem) = claim.check(&core.record.origin()) {
                 return self.mark_unusable(&mut core, problem);
             }

@@ -147,7 +147,7 @@ impl Link {
         };
         self.send_part(sending, sending.encode(end), &mut pace).await?;
         // A follower with a disk responds to the end only once it is synced.
-        self.shared.synced(self.index, sending.header.to, Some(through));
+        self.shared.synced(self.index, sending.header.to, Some(through), &[]);
         if !self.shared.installed(self.index, sending.snapshot) {
             return Err("the link has changed");
         }

@@ -199,7 +199,7 @@ impl Link {
         // These versions, not `applied_through`: entries overtake one another, so the follower may hold them
         // above a gap.
         self.shared.acked(self.index, to, &versions, delivery.as_ref());
-        self.shared.synced(self.index, to, reply.synced_through);
+        self.shared.synced(self.index, to, reply.synced_through, &[]);
     }
 
     fn not_acknowledged(&self, batch: Batch, error: &PeerError, outbox: &mut Outbox) {

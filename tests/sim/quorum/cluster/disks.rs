@@ -1,7 +1,8 @@
 //! Followers with disks: crashes that leave a stale disk, lost disks, clean stops, and power cuts of all nodes.
 //!
 //! Under `DURABILITY=disk` the oracle's promises hold through a power cut as they are. `memory` writes have keys and a ledger of their
-//! own: each that is missing in the end must lie among the versions that a leader has reported.
+//! own: each that is missing in the end must lie among the versions that a leader has reported, and no `disk` write
+//! of the ledger may have followed it at the same leader.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,8 +30,30 @@ const PREFIX: &str = "ledger/";
 pub(super) struct Ledger {
     /// The highest version of the leaders that have served and ended.
     pub assigned: Version,
-    acknowledged: Vec<(String, Version)>,
+    acknowledged: Vec<Acknowledged>,
+    /// The version of its newest `disk` write.
+    newest_on_disk: Version,
     reported: Vec<PossibleLoss>,
+}
+
+/// A write of the ledger that W followers have acknowledged.
+struct Acknowledged {
+    key: String,
+    version: Version,
+    leader: PeerUrl,
+    /// It is a `disk` write, or one has followed it.
+    is_saved: bool,
+}
+
+impl Ledger {
+    fn note(&mut self, key: String, version: Version, leader: &PeerUrl, durability: Durability) {
+        self.acknowledged.push(Acknowledged { key, version, leader: leader.clone(), is_saved: false });
+        if durability == Durability::Disk {
+            self.newest_on_disk = version;
+            let earlier = self.acknowledged.iter_mut().rev().take_while(|write| write.leader == *leader);
+            earlier.for_each(|write| write.is_saved = true);
+        }
+    }
 }
 
 impl Sim {
@@ -125,6 +148,9 @@ impl Sim {
         {
             self.network.count("power cuts during a change of followers");
         }
+        if !is_clean && self.is_acknowledged_above_gap(&leader) {
+            self.network.count("power cuts with an acknowledged write above a gap");
+        }
         let is_whole = self.whole_leader().is_some();
         let losable = is_whole.then(|| self.losable(&leader));
         self.trace(format!("power cut, clean {is_clean}, whole {is_whole}"));
@@ -158,9 +184,15 @@ impl Sim {
         }
     }
 
-    /// Writes keys of its own, in most seeds from memory, as long as there are clients that write.
+    /// Returns true if all followers are in sync, and none holds everything up to the ledger's newest `disk` write.
+    fn is_acknowledged_above_gap(&self, leader: &LeaderHandle) -> bool {
+        let newest = self.inner.lock().ledger.newest_on_disk;
+        let status = leader.quorum.status();
+        self.whole_leader().is_some() && status.followers().all(|follower| follower.position < Some(newest))
+    }
+
+    /// Writes keys of its own, in most seeds mainly from memory, as long as there are clients that write.
     pub(super) async fn keep_ledger(&self) {
-        let durability = if self.plan.seed.is_multiple_of(3) { Durability::Disk } else { Durability::Memory };
         // Its keys stay, and must leave room in a small store.
         let (count, pause_ms) =
             if self.plan.workload == Workload::FullStore { (20, 300) } else { (u64::MAX, 7) };
@@ -174,11 +206,13 @@ impl Sim {
             let (key, change) = (format!("{PREFIX}{number}"), Change::put(Value::from_json_text("0")));
             let write =
                 Write { key: key.as_str().into(), change, quorum: None, if_version: None, is_traced: false };
+            let is_disk = self.plan.seed.is_multiple_of(3) || number % 8 == 7;
+            let durability = if is_disk { Durability::Disk } else { Durability::Memory };
             let request = write.into_request(Some(durability));
             let version = match leader.killed.run_until_cancelled(leader.quorum.submit(request)).await {
                 Some(Ok(Committed { written, .. })) => {
                     if written.quorum >= leader.write_quorum.most() {
-                        self.inner.lock().ledger.acknowledged.push((key, written.version));
+                        self.inner.lock().ledger.note(key, written.version, &leader.url, durability);
                     }
                     written.version
                 }
@@ -213,8 +247,12 @@ impl Sim {
             "seed {seed}: a loss is reported: {:?}",
             ledger.reported
         );
-        for (key, version) in &ledger.acknowledged {
+        for Acknowledged { key, version, is_saved, .. } in &ledger.acknowledged {
+            if *is_saved {
+                self.network.count("writes that a disk write has saved");
+            }
             if held.binary_search_by(|entry| (*entry.key).cmp(key)).is_err() {
+                assert!(!is_saved, "seed {seed}: {key} of version {version} is lost after a disk write");
                 let is_reported =
                     ledger.reported.iter().any(|loss| (loss.from..=loss.through).contains(version));
                 assert!(

@@ -8,6 +8,7 @@ use super::super::state::Follower;
 use super::FollowerNode;
 use crate::observe::REPEATED;
 use crate::replication::hash_check::PeekOrHash;
+use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{Graces, Version};
 use crate::tasks::spawn_background_thread;
 use crate::wire::{
@@ -37,7 +38,8 @@ impl FollowerNode {
         if request.entries.is_empty()
             && let Some(through) = request.sync_through
         {
-            return Box::pin(self.sync(header, through)).await;
+            let known = VersionSet::new(through.saturating_sub(1), &request.synced_above);
+            return Box::pin(self.sync(header, known)).await;
         }
 
         // `accept` also queues the message for the journal. The response does not wait for that.
@@ -51,26 +53,39 @@ impl FollowerNode {
         Ok(ReplicateReply { applied_in_us, synced_through: self.synced_through(header), ..reply }.to_json())
     }
 
-    /// Syncs once every version up to `through` is here. The request leaves with the write, so it may overtake the entries.
-    async fn sync(&self, header: Header, through: Version) -> Result<Bytes, Refusal> {
+    /// Syncs as soon as a version is here that the leader does not know as synced, and reports all that was here
+    /// before the fsync. The request leaves with the write, so it may overtake the entries.
+    async fn sync(&self, header: Header, known: VersionSet) -> Result<Bytes, Refusal> {
         let deadline = Instant::now() + self.limits.heartbeat_interval;
-        let applied_through = loop {
+        let (applied_through, held) = loop {
             let changed = self.changed.notified();
-            let applied_through = {
+            let (applied_through, held) = {
                 let follower = &self.core.lock().follower;
                 follower.check_header(&header)?;
-                follower.applied_through()
+                let held = follower.held_in(header.epoch).filter(|held| !held.is_subset(&known));
+                (follower.applied_through(), held.map(VersionSet::above))
             };
-            if applied_through >= through || timeout_at(deadline, changed).await.is_err() {
-                break applied_through;
+            if held.is_some() || timeout_at(deadline, changed).await.is_err() {
+                break (applied_through, held);
             }
         };
-        if let Some(disk) = self.disk.as_ref().filter(|_| self.synced_through(header) < Some(through)) {
+
+        // Entries join the store and the journal under one lock, so this covers all of `held`.
+        let mut synced_above = Vec::new();
+        if let Some((disk, held)) = self.disk.as_ref().zip(held) {
             disk.sync_all().await?;
+            synced_above = held;
         }
-        let (status, node_id) = (Success::Success, self.env.node_id.clone());
-        let synced_through = self.synced_through(header);
-        Ok(ReplicateReply { status, node_id, applied_through, applied_in_us: None, synced_through }.to_json())
+
+        let reply = ReplicateReply {
+            status: Success::Success,
+            node_id: self.env.node_id.clone(),
+            applied_through,
+            applied_in_us: None,
+            synced_through: self.synced_through(header),
+            synced_above,
+        };
+        Ok(reply.to_json())
     }
 
     /// The version up to which everything is on disk. One of another epoch may name other writes.

@@ -32,6 +32,7 @@ impl Follower {
             applied_through: self.applied_through(),
             applied_in_us: None,
             synced_through: None,
+            synced_above: Vec::new(),
         })
     }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::address::PeerUrl;
+use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{AgeReport, Ages, Store, Version};
 use crate::wire::{
     Epoch, Header, HeartbeatRequest, Incarnation, Membership, PromiseRequest, Refusal, ReplicateRequest,
@@ -133,6 +134,11 @@ impl Follower {
     /// The epoch of the last complete store, loaded or not, and the version up to which it holds everything.
     pub(crate) fn position(&self) -> Option<(Epoch, Version)> {
         self.complete.as_ref().map(|complete| (complete.epoch, complete.held.through()))
+    }
+
+    /// The versions in its complete store, if that is of `epoch`. Those of another epoch may be other writes.
+    pub(crate) fn held_in(&self, epoch: Epoch) -> Option<&VersionSet> {
+        self.complete.as_ref().filter(|complete| complete.epoch == epoch).map(|complete| &complete.held)
     }
 
     /// Returns true if its store comes from the disk and waits for a leader.

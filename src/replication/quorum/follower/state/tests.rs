@@ -120,7 +120,15 @@ fn replicate(
 ) -> Result<ReplicateReply, Refusal> {
     let entries = entries.iter().cloned().map(WireEntry::from).collect();
     follower.replicate(
-        ReplicateRequest { sync_through: None, header, floor, stable: 0, groups: Vec::new(), entries },
+        ReplicateRequest {
+            sync_through: None,
+            synced_above: Vec::new(),
+            header,
+            floor,
+            stable: 0,
+            groups: Vec::new(),
+            entries,
+        },
         Instant::now(),
     )
 }
@@ -269,7 +277,7 @@ proptest! {
         for mut follower in [complete(2, 5, &[entry(1, 3, true)]), staging()] {
             let before = whole(&follower);
             let groups = Vec::new();
-            let request = ReplicateRequest { sync_through: None, header: header(2), floor: 99, stable: 0, groups, entries: wire.clone() };
+            let request = ReplicateRequest { sync_through: None, synced_above: Vec::new(), header: header(2), floor: 99, stable: 0, groups, entries: wire.clone() };
             prop_assert_eq!(follower.replicate(request, Instant::now()).unwrap_err().reason, RefusalReason::InvalidRequest);
             prop_assert_eq!(whole(&follower), before);
         }
@@ -290,6 +298,7 @@ fn a_group_that_is_not_whole_is_refused() {
         let groups = groups.iter().copied().map(Group::from).collect();
         ReplicateRequest {
             sync_through: None,
+            synced_above: Vec::new(),
             header: header(2),
             floor: 1,
             stable: 0,

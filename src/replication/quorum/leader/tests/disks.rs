@@ -23,9 +23,9 @@ async fn the_tail_counts_from_what_is_synced() {
         hold(&shared, store(&shared, put("a", Some("1"))).0);
     }
     assert_eq!(try_store(&shared, put("a", Some("1")), 2).err(), Some("tail_full"));
-    shared.synced(0, incarnation(0), Some(2));
+    shared.synced(0, incarnation(0), Some(2), &[]);
     assert_eq!(try_store(&shared, put("a", Some("1")), 2).err(), Some("tail_full"), "one disk is not W");
-    shared.synced(2, incarnation(2), Some(1));
+    shared.synced(2, incarnation(2), Some(1), &[]);
     assert_eq!(store(&shared, put("a", Some("1"))).0, 3);
 }
 
@@ -38,7 +38,7 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
         let version = shared.core.lock().version;
         hold(&shared, version);
         confirm(&shared, &[0, 1, 2]).await;
-        links.iter().for_each(|link| shared.synced(*link, incarnation(*link), Some(version)));
+        links.iter().for_each(|link| shared.synced(*link, incarnation(*link), Some(version), &[]));
     };
     let write =
         |write| shared.write(write, WriteOptions { durability: Durability::Disk, ..WriteOptions::OWN });
@@ -51,4 +51,30 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
     assert_eq!(mismatch, Err(WriteFailure::VersionMismatch { version: 1 }));
     let (written, ()) = tokio::join!(write(put("b", Some("1"))), held_and_synced_by(&[0, 2]));
     assert_eq!(written.map(|written| (written.version, written.acks)), Ok((2, 2)));
+}
+
+/// Keeps out a `disk` write that waits for the delays of unrelated ones, and one that leaves an acknowledged
+/// `memory` write unsaved.
+/// Shows Q21.
+#[tokio::test(start_paused = true)]
+async fn a_disk_write_passes_a_gap_unless_a_client_was_told_of_what_is_missing() {
+    let shared = with_disks(100);
+    let write_above_gap = async || {
+        let on_disk = WriteOptions { durability: Durability::Disk, ..WriteOptions::OWN };
+        let sync_it_alone = async {
+            tokio::task::yield_now().await;
+            let version = shared.core.lock().version;
+            hold(&shared, version);
+            (0..2).for_each(|link| shared.synced(link, incarnation(link), Some(0), &[(version, version)]));
+        };
+        tokio::join!(shared.write(put("b", Some("1")), on_disk), sync_it_alone).0.map(|written| written.acks)
+    };
+
+    let missing = store(&shared, put("a", Some("1"))).0;
+    shared.note_acknowledged(missing, Durability::Disk);
+    assert_eq!(write_above_gap().await, Ok(2));
+    assert_eq!(shared.kept(&shared.core.lock()), 0, "the tail counts from the gap");
+
+    shared.note_acknowledged(missing, Durability::Memory);
+    assert_eq!(write_above_gap().await, Err(WriteFailure::Unknown { version: 3, acks: 0, quorum: 2 }));
 }
