@@ -39,6 +39,7 @@ use raw::RawConfig;
 use raw::names::DATA_DIR;
 pub use raw::{SETTINGS, Setting};
 pub(crate) use system::{available_memory, memory_of_each};
+pub(crate) use unknown::check_name;
 
 /// All settings of a node, checked. They are read once, and passed down from here.
 #[derive(Clone, Debug)]
@@ -292,7 +293,7 @@ impl Loaded {
 
     fn new(mut env: BTreeMap<String, OsString>, overrides: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
         env.extend(overrides.iter().map(|&(name, value)| (name.into(), value.into())));
-        let mut warnings: Vec<String> = env.keys().filter_map(|name| unknown::check_name(name)).collect();
+        let near_misses = Vec::from_iter(env.keys().filter_map(|name| check_name(name)));
         let mut errors = ConfigErrors::default();
 
         let mut vars = Vec::new();
@@ -305,9 +306,10 @@ impl Loaded {
                 Err(_) => errors.push(setting, None, "it is not valid UTF-8"),
             }
         }
-        warnings.extend(quotes::remove(&mut vars));
+        let mut warnings = quotes::remove(&mut vars);
         let raw = read(vars);
 
+        warnings.extend(near_misses.into_iter().filter_map(|near| near.report(&raw, &mut errors)));
         warnings.extend(paths::check(&raw, &mut errors));
         let config = match check::check(&raw, errors, available_memory()) {
             Ok(config) => config,

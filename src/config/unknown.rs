@@ -3,8 +3,9 @@
 //! Most variables of a process are not meant for this program, so a name is only taken for a mistake if it is very close
 //! to a setting's.
 
-use super::parse_duration;
-use super::raw::SETTINGS;
+use super::raw::names::*;
+use super::raw::{RawConfig, SETTINGS, Setting};
+use super::{ConfigErrors, parse_duration};
 
 /// Names up to this length differ from too many ordinary ones: a single difference is tolerated.
 const SHORT_NAME_CHARS: usize = 6;
@@ -26,8 +27,52 @@ const UNITS: [(&[&str], &str); 8] = [
     (&["GB", "GIB"], "GiB"),
 ];
 
-/// Returns the fault in the name of this variable, if it seems to be meant as a setting.
-pub(super) fn check_name(name: &str) -> Option<String> {
+/// Without one of these, a node runs without its disk, its peers, its tokens or TLS.
+const PROTECTIONS: [Setting; 15] = [
+    DATA_DIR,
+    DURABILITY,
+    PEERS,
+    EXPECT_NODES,
+    CLUSTER_NAME,
+    CLUSTER_TOKEN,
+    CLUSTER_TOKEN_FILE,
+    AUTH_FILE,
+    TLS_CERT,
+    TLS_KEY,
+    TLS_CLIENT_CA,
+    PEER_TLS,
+    PEER_TLS_CERT,
+    PEER_TLS_KEY,
+    PEER_TLS_CA,
+];
+
+/// A variable that seems to be meant as a setting.
+pub(crate) struct NearMiss {
+    variable: String,
+    setting: String,
+    advice: String,
+}
+
+impl NearMiss {
+    /// Records an error if a protection is off because of it. Otherwise it returns a warning.
+    pub(super) fn report(self, raw: &RawConfig, errors: &mut ConfigErrors) -> Option<String> {
+        let NearMiss { variable, setting, advice } = self;
+        let Some(unset) = PROTECTIONS.iter().find(|one| one.name == setting && one.given(raw).is_none())
+        else {
+            return Some(format!("{variable} is not a setting and was ignored: {advice}"));
+        };
+        let problem =
+            format!("it is not set, and {variable} is not a setting: set {setting}, or unset {variable}");
+        errors.push(unset, None, problem);
+        None
+    }
+}
+
+/// Returns the setting that this variable seems to be meant as.
+pub(crate) fn check_name(name: &str) -> Option<NearMiss> {
+    let meant = |setting: &str, advice: String| {
+        Some(NearMiss { variable: name.to_owned(), setting: setting.to_owned(), advice })
+    };
     let is_setting = |name: &str| SETTINGS.iter().any(|setting| setting.name == name);
     if is_setting(name) || ORDINARY.contains(&name) {
         return None;
@@ -35,19 +80,15 @@ pub(super) fn check_name(name: &str) -> Option<String> {
     if let Some(rest) = name.strip_prefix(PREFIX)
         && is_setting(rest)
     {
-        return Some(format!(
-            "{name} is not a setting and was ignored: settings have no prefix, so write {rest}"
-        ));
+        return meant(rest, format!("settings have no prefix, so write {rest}"));
     }
     let capitals = name.to_ascii_uppercase();
     if let Some((setting, unit)) = split_unit(capitals.trim_start_matches(PREFIX)) {
-        return Some(format!(
-            "{name} is not a setting and was ignored: the unit belongs in the value, as in {setting}=100{unit}"
-        ));
+        return meant(setting, format!("the unit belongs in the value, as in {setting}=100{unit}"));
     }
     // Short words in small letters are common names of other programs' variables.
     if is_setting(&capitals) && name.len() > SHORT_NAME_CHARS {
-        return Some(format!("{name} is not a setting and was ignored: write {capitals}"));
+        return meant(&capitals, format!("write {capitals}"));
     }
     if capitals != name {
         return None;
@@ -59,7 +100,7 @@ pub(super) fn check_name(name: &str) -> Option<String> {
     };
     let near = SETTINGS.iter().filter_map(|setting| Some((is_near(setting.name)?, setting.name)));
     let (_, nearest) = near.min()?;
-    Some(format!("{name} is not a setting and was ignored: did you mean {nearest}?"))
+    meant(nearest, format!("did you mean {nearest}?"))
 }
 
 /// The setting and the unit of a name such as `MAX_DELAY_MS` or `MAX_STORE_MB`.
@@ -78,6 +119,7 @@ fn split_unit(name: &str) -> Option<(&'static str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Loaded;
 
     #[test]
     fn a_mistyped_setting_is_named_with_the_nearest() {
@@ -97,8 +139,29 @@ mod tests {
             ("HEARTBEAT_INTERVAL_MS", "HEARTBEAT_INTERVAL=100ms"),
             ("MAX_STORE_MB", "MAX_STORE_BYTES=100MiB"),
         ] {
-            let warning = check_name(name).unwrap_or_default();
-            assert!(warning.contains(name) && warning.contains(expected), "{name}: {warning:?}");
+            let NearMiss { advice, .. } = check_name(name).unwrap();
+            assert!(advice.contains(expected), "{name}: {advice:?}");
+        }
+    }
+
+    /// Keeps out a node that is open and `healthy` with `AUTHFILE`, or runs without its disk with `DATADIR`.
+    #[test]
+    fn a_near_miss_of_an_unset_protection_stops_the_start() {
+        let load = |more: &[(&str, &str)]| {
+            Loaded::new(Default::default(), &[&[("ROLE", "follower")], more].concat())
+        };
+        for setting in PROTECTIONS {
+            let mut variables = vec![format!("QUORATE_{}", setting.name), format!("{}X", setting.name)];
+            variables.extend(setting.name.contains('_').then(|| setting.name.replacen('_', "", 1)));
+            for variable in variables {
+                let error = load(&[(&variable, "x")]).unwrap_err().to_string();
+                assert!(error.contains(&format!("set {}, or unset {variable}", setting.name)), "{error}");
+            }
+        }
+
+        for harmless in [&[("DURABILTY", "x"), ("DURABILITY", "disk")][..], &[("WRITE_QOURUM", "2")]] {
+            let warnings = load(harmless).unwrap().warnings;
+            assert!(warnings[0].starts_with(&format!("{} is not a setting", harmless[0].0)), "{warnings:?}");
         }
     }
 
@@ -158,10 +221,10 @@ mod tests {
             "LOG_MB",
             "TIMEOUT_MS",
         ] {
-            assert_eq!(check_name(name), None, "{name}");
+            assert!(check_name(name).is_none(), "{name}");
         }
         for setting in SETTINGS {
-            assert_eq!(check_name(setting.name), None);
+            assert!(check_name(setting.name).is_none(), "{}", setting.name);
         }
     }
 }

@@ -75,6 +75,9 @@ fn a_setting_that_nobody_knows_is_named_with_the_nearest() {
     let (code, _, stderr) = run(&["serve"], &[("ROLES", "follower")]);
     assert_eq!(code, 2);
     assert!(stderr.contains("ROLES is not a setting"), "{stderr}");
+    // A node must not run without a protection that it was meant to have.
+    let (code, _, stderr) = run(&["serve"], &[("ROLE", "follower"), ("PORT", "0"), ("AUTHFILE", "tokens")]);
+    assert!(code == 2 && stderr.contains("set AUTH_FILE, or unset AUTHFILE"), "{code}: {stderr}");
 }
 
 #[test]

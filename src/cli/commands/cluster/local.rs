@@ -28,7 +28,7 @@ use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
 use crate::cli::process::child::{own_program, terminate};
 use crate::cli::process::notify::NOTIFY_SOCKET;
-use crate::config::{SETTINGS, format_duration, format_size, memory_of_each, variables};
+use crate::config::{SETTINGS, check_name, format_duration, format_size, memory_of_each, variables};
 use crate::security::random_hex;
 use crate::wire::{Credentials, HttpClient, PeerUrl};
 
@@ -249,6 +249,11 @@ impl LocalCluster {
         let executable = own_program();
         let mut command = Command::new(&executable);
         for name in SETTINGS.iter().flat_map(|setting| variables(setting.name)) {
+            command.env_remove(name);
+        }
+        // A mistyped setting could stop a node, with advice that is no use here.
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        for name in names.filter(|name| check_name(name).is_some()) {
             command.env_remove(name);
         }
         let mut child = command
