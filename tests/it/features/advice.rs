@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::Path;
 
 use serde_json::Value;
 
@@ -332,15 +331,4 @@ fn a_leader_that_waits_gives_each_remedy_once_and_both_lead_out() {
         }
         assert_healthy_with(&durable.cluster, &["k"]);
     }
-}
-
-/// The text below the heading that `anchor` leads to.
-fn section(page: &str, anchor: &str) -> Option<String> {
-    let slug = |line: &str| {
-        let heading = line.strip_prefix('#')?.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
-        Some(heading.replace(|c: char| !c.is_alphanumeric() && c != '-', ""))
-    };
-    let mut lines = page.lines().skip_while(|line| slug(line).as_deref() != Some(anchor));
-    lines.next()?;
-    Some(lines.take_while(|line| !line.starts_with("##")).collect())
 }
