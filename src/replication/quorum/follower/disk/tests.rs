@@ -194,12 +194,13 @@ async fn a_crash_makes_a_store_stale_and_a_clean_stop_does_not_undo_that() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_are_synced_within_100_ms_and_reported_without_gaps() {
+async fn entries_are_synced_within_100_ms_and_a_request_for_a_sync_waits_for_a_new_one() {
     let rig = Rig::complete(u64::MAX / 2).await;
     let reply = rig.replicate(1, &[entry("b", 2, true), entry("d", 4, true)]).await.unwrap();
     assert_eq!(reply["synced_through"], 1);
     sleep(Duration::from_millis(100)).await;
-    let sync = rig.send(PeerPath::Replicate, 1, json!({"floor": 0, "sync_through": 4, "entries": []}));
+    let known = json!({"floor": 0, "sync_through": 3, "synced_above": [[4, 4]], "entries": []});
+    let sync = rig.send(PeerPath::Replicate, 1, known);
     let late = async {
         sleep(Duration::from_millis(5)).await;
         rig.replicate(1, &[entry("c", 3, true)]).await.unwrap()
@@ -207,6 +208,22 @@ async fn entries_are_synced_within_100_ms_and_reported_without_gaps() {
     let (synced, late) = tokio::join!(sync, late);
     assert_eq!((&late["synced_through"], &synced.unwrap()["synced_through"]), (&json!(2), &json!(4)));
     assert_eq!(rig.cut_power().await.found().await.0, ["a", "b", "c", "d"]);
+}
+
+/// Shows Q21.
+#[tokio::test(start_paused = true)]
+async fn a_version_above_a_gap_is_reported_only_if_it_was_here_before_the_fsync() {
+    let rig = Rig::complete(u64::MAX / 2).await;
+    rig.replicate(1, &[entry("c", 3, true)]).await.unwrap();
+    let sync = rig.send(PeerPath::Replicate, 1, json!({"floor": 0, "sync_through": 2, "entries": []}));
+    let during_fsync = async {
+        sleep(Duration::from_millis(5)).await;
+        rig.replicate(1, &[entry("e", 5, true)]).await.unwrap()
+    };
+
+    let synced = tokio::join!(sync, during_fsync).0.unwrap();
+    assert_eq!((&synced["synced_through"], &synced["synced_above"]), (&json!(1), &json!([[3, 3]])));
+    assert_eq!(rig.cut_power().await.found().await.0, ["a", "c"]);
 }
 
 /// Shows Q2.
