@@ -60,7 +60,7 @@ settings! {
         role ROLE = "", "leader", "quorum mode: leader or follower; required";
         followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "quorum-mode leader: the addresses of up to 64 followers, separated by commas";
         write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged, or all; the leader does not count. In raft mode, a majority is the default and the minimum";
-        peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins or has moved, or one DNS name of all; without it, a new node forms a cluster";
+        peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins or has moved, or one DNS name of all; without it, a new node forms a cluster unless a member calls it within a second";
         data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; if not set, a follower keeps it in memory only, and a raft member in ./data/<NODE_ID>";
         host HOST = "127.0.0.1", "127.0.0.1", "IP address to listen on; any but loopback needs CLUSTER_TOKEN, or both AUTH_FILE and PEER_TLS=require";
         port PORT = "5000", "5000", "port for clients and other nodes; 0 lets the system choose";

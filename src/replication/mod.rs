@@ -78,12 +78,12 @@ impl Replication {
         }
     }
 
-    /// The wait for a quorum-mode leader that has just started, unless it serves. `needed` says how many of
-    /// its followers must be in sync too.
+    /// The wait for a quorum-mode leader or a raft founder that has just started, unless it serves. `needed` says
+    /// how many of a leader's followers must be in sync too.
     pub(crate) fn wait_for_start(&self, needed: impl FnOnce(usize) -> usize) -> Option<BoxFuture<'_, ()>> {
         match self {
             Replication::Quorum(quorum) => quorum.wait_for_start(needed),
-            Replication::Raft(_) => None,
+            Replication::Raft(raft) => raft.wait_for_start(),
         }
     }
 

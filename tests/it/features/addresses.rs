@@ -385,7 +385,7 @@ fn a_first_node_whose_disk_was_emptied_forms_no_second_cluster() {
     assert_eq!(members.converged(&members.all())["k"].1, 5);
 }
 
-/// A first node without `PEERS` cannot ask anybody. What it does is seen on both sides.
+/// A first node with `BOOTSTRAP=1` and without `PEERS` asks nobody. What it does is seen on both sides.
 /// Shows R42.
 #[test]
 fn a_second_cluster_is_named_by_both_sides() {

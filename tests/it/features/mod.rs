@@ -14,6 +14,7 @@ mod consul_quirks;
 mod consul_relay;
 pub(crate) mod durability;
 pub(crate) mod expiry;
+mod founding;
 pub(crate) mod full_store;
 mod input;
 mod key_history;

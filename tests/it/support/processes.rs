@@ -185,9 +185,13 @@ impl Process {
                 shell
             }
         };
+        let value = |name: &str| self.env.get(name).map_or("", String::as_str);
+        // That spares a founder the second for which it listens. A test of that second sets `BOOTSTRAP=0`.
+        let founds = value("MODE") == "raft" && value("PEERS").is_empty() && value("EXPECT_NODES").is_empty();
         let mut child = command
             .args(["serve", "--die-with-parent", &std::process::id().to_string()])
             .env_clear()
+            .envs(founds.then_some(("BOOTSTRAP", "1")))
             .envs(&self.env)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

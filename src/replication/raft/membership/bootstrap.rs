@@ -1,6 +1,6 @@
 //! Decides which node without data forms a cluster, and when. No node forms one that could find an existing cluster.
 //!
-//! A node without data and without `PEERS` forms a cluster of its own at once. With `PEERS` it may form one only if it is
+//! For a node without `PEERS`, see `founding`. With `PEERS`, a node without data may form a cluster only if it is
 //! told so, by `BOOTSTRAP=1` or by `EXPECT_NODES`, and only after *all* nodes of `PEERS` have answered that they belong
 //! to no cluster: one that does not answer may be a member of a cluster, so the node waits and says for whom. Where
 //! one of them belongs to a cluster, the node joins that.
@@ -146,8 +146,8 @@ fn decide(
 /// one first. Does nothing on a node that must not form a cluster.
 pub(crate) async fn form_if_first(cluster: &Cluster, database: &Database) -> Option<String> {
     let peers = &cluster.peers;
-    let willing = peers.willing.filter(|_| peers.cluster_id().is_none())?;
     let named = &cluster.settings.member.peers;
+    let willing = peers.willing.filter(|_| peers.cluster_id().is_none() && !named.is_empty())?;
     let mut next = decide(&peers.introduction(), willing, &greet_peers(peers, named).await);
     if next == NextStep::Form {
         peers.update_status(|status| status.is_forming = true);

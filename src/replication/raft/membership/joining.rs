@@ -15,6 +15,7 @@ use super::super::cluster::Cluster;
 use super::super::types::StorageId;
 use super::bootstrap::form_if_first;
 use super::discovery::{founder_problem, greet_all, greet_unmet, look_for_other_clusters, loopback_problem};
+use super::founding::found_unless_invited;
 use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
 use super::status::removed;
@@ -45,6 +46,7 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
     if cluster.peers.status().is_removed {
         return disable_elections(&cluster);
     }
+    found_unless_invited(&cluster, &database).await;
     let (mut last_outcome, mut repeats, mut greeted_at) = (String::new(), 0, None);
     let (mut missing, mut met, mut looked_at) = (MissingMembers::default(), BTreeSet::new(), Instant::now());
     if cluster.peers.cluster_id().is_some() {

@@ -19,6 +19,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `bootstrap` | decides which node without data forms the cluster |
+//! | `founding` | lets a node without `PEERS` listen for its old cluster before it founds one |
 //! | `named` | finds the nodes of `PEERS`, which may be one DNS name |
 //! | `discovery` | greets other nodes, to find members that have moved or run twice |
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
@@ -42,6 +43,7 @@ pub(crate) mod bootstrap;
 mod changes;
 mod cluster_name;
 pub(crate) mod discovery;
+mod founding;
 mod joining;
 mod majority;
 mod named;
@@ -52,6 +54,7 @@ pub(crate) mod transfer;
 mod upkeep;
 
 pub(super) use admission::Admission;
+pub(super) use founding::wait_for_founding;
 pub(super) use joining::join;
 pub(super) use operator::{add_member, member_to_change, remove_member};
 pub(super) use status::{check_complete, check_status};

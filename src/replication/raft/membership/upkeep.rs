@@ -138,6 +138,9 @@ pub(in super::super) async fn track_addresses(cluster: Arc<Cluster>) {
             is_new.then(|| membership.nodes().map(|(id, member)| (*id, member.clone())).collect())
         };
         if let Some(members) = members {
+            if members.len() > 1 {
+                cluster.peers.note_company();
+            }
             let others = members.into_iter().filter(|(id, _)| *id != cluster.peers.storage_id);
             let parsed = others.filter_map(|(id, member)| {
                 let url = PeerUrl::parse(&member.url).ok()?;

@@ -23,7 +23,7 @@ use super::background::snapshot_repair;
 use super::cluster::poll_until;
 use super::format::unknown::explain_refusal;
 use super::membership::transfer::{resign, transfer_to};
-use super::membership::{add_member, check_complete, remove_member};
+use super::membership::{add_member, check_complete, remove_member, wait_for_founding};
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
@@ -89,6 +89,11 @@ impl Raft {
             watches: self.0.watches.count(),
             log: self.0.log.cache_bytes(),
         }
+    }
+
+    /// The wait for a node that is about to found its cluster.
+    pub(crate) fn wait_for_start(&self) -> Option<BoxFuture<'_, ()>> {
+        wait_for_founding(&self.0.cluster.peers)
     }
 
     /// Carries out a change, here or at the leader.

@@ -39,7 +39,7 @@ use crate::replication::raft::membership::transfer::resign;
 use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::Willing;
-use crate::replication::raft::network::peers::{OwnNode, Peers};
+use crate::replication::raft::network::peers::{Founding, OwnNode, Peers};
 use crate::replication::raft::network::receiver::Receiver;
 use crate::replication::raft::network::samples::EntryRows;
 use crate::replication::raft::network::{
@@ -288,8 +288,8 @@ async fn load(
     Ok(LoadedFolder { database, identity, facts, machine })
 }
 
-/// Finds this node's cluster if the folder does not name it, and forms one if there is no node to ask. Otherwise the
-/// task `join` asks first, and forms a cluster if this node is the one to do so.
+/// Finds this node's cluster if the folder does not name it, and forms one if `BOOTSTRAP` leaves no node to ask.
+/// Otherwise the task `join` asks or listens first, and forms a cluster if this node is the one to do so.
 async fn find_cluster(cluster: &Cluster, database: &Database) -> Result<(), String> {
     let peers = &cluster.peers;
     if peers.cluster_id().is_some() {
@@ -308,10 +308,14 @@ async fn find_cluster(cluster: &Cluster, database: &Database) -> Result<(), Stri
         peers.set_cluster_id(&cluster_id);
         return Ok(());
     }
-    let settings = &cluster.settings;
-    let is_alone = settings.member.peers.iter().all(|peer| *peer == peers.at.url)
-        && (settings.member.bootstrap || settings.member.peers.is_empty());
-    if is_alone { form(cluster, database).await } else { Ok(()) }
+    let settings = &cluster.settings.member;
+    if settings.bootstrap && settings.peers.iter().all(|peer| *peer == peers.at.url) {
+        return form(cluster, database).await;
+    }
+    if settings.peers.is_empty() {
+        peers.update_status(|status| status.founding = Founding::Listening);
+    }
+    Ok(())
 }
 
 /// Refuses a copy of the folder of a cluster's only voter. It needs nobody to lead, so it would acknowledge writes before the original,

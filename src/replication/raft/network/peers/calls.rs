@@ -144,9 +144,11 @@ impl Peers {
         match self.cluster_id() {
             // This is not `WrongCluster`, because the leader may send entries before a joining node has recorded its cluster.
             None => {
+                self.note_call(&message.sender.url);
                 Err(Refusal::new(RefusalReason::Unavailable, "this node does not belong to a cluster yet"))
             }
             Some(own) if own != *cluster_id => {
+                self.note_call(&message.sender.url);
                 self.notice_cluster(Some(cluster_id), &format!("member {from}"), message.sender.url.as_str());
                 Err(Refusal::new(
                     RefusalReason::WrongCluster,

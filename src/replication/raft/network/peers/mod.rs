@@ -2,6 +2,7 @@
 
 mod calls;
 mod foreign;
+mod founding;
 mod hello;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -13,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::founding::Founding;
 use super::addresses::{AddressBook, Sender};
 use super::confirmations::Confirmations;
 use super::lease::Lease;
@@ -143,7 +145,9 @@ pub(crate) struct MembershipStatus {
     pub is_removed: bool,
     /// It is forming a cluster, which may not be on its disk yet.
     pub is_forming: bool,
-    /// A leader that has asked this node to join.
+    /// How far it is with a cluster of its own, if it has no `PEERS`.
+    pub founding: Founding,
+    /// A member that has asked this node to join, or has called it while it listened.
     pub invited_by: Option<String>,
     /// The reason why it cannot join yet, as a sentence.
     pub waits_for: Option<String>,
@@ -307,9 +311,11 @@ impl Peers {
         self.status.read().clone()
     }
 
-    /// Returns true if this node belongs to a cluster, and was not removed from it.
+    /// Returns true if this node belongs to a cluster, and was neither removed from it nor displaced.
     pub(crate) fn is_in_cluster(&self) -> bool {
-        self.cluster_id.read().is_some() && !self.status.read().is_removed
+        let has_cluster = self.cluster_id.read().is_some();
+        let status = self.status.read();
+        has_cluster && !status.is_removed && !status.founding.is_displaced()
     }
 
     /// Returns true if this node has voted in its cluster, or caught up with it as a read replica.

@@ -1,0 +1,60 @@
+//! What the call of an unknown cluster's member means to a node without `PEERS`: see `membership::founding`.
+
+use super::Peers;
+use crate::address::PeerUrl;
+
+/// How far a node without data and `PEERS` is with a cluster of its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Founding {
+    /// The call of another cluster's member changes nothing.
+    #[default]
+    Settled,
+    /// It waits for such a call before it founds a cluster.
+    Listening,
+    /// It was called in time, and asks whichever member called last to let it join.
+    Invited,
+    /// This process has founded the cluster, empty, and is its only member.
+    Alone,
+    /// It was alone when the member at this address called.
+    Displaced { by: PeerUrl },
+}
+
+impl Founding {
+    /// Returns true if the node must serve nothing.
+    pub(crate) fn is_displaced(&self) -> bool {
+        matches!(self, Founding::Displaced { .. })
+    }
+}
+
+impl Peers {
+    /// Returns true until a node that listens has founded its cluster, or knows that it will not.
+    pub(crate) fn is_founding(&self) -> bool {
+        let status = self.status.read();
+        !status.was_member && matches!(status.founding, Founding::Listening | Founding::Alone)
+    }
+
+    /// Records that this node's cluster has other members.
+    pub(crate) fn note_company(&self) {
+        let mut status = self.status.write();
+        if status.founding == Founding::Alone {
+            status.founding = Founding::Settled;
+        }
+    }
+
+    /// Records that the member at `url` takes this node for a member of its cluster, which this node does not know.
+    pub(super) fn note_call(&self, url: &PeerUrl) {
+        let mut status = self.status.write();
+        match status.founding {
+            Founding::Listening | Founding::Invited => {
+                (status.founding, status.invited_by) = (Founding::Invited, Some(url.to_string()));
+            }
+            Founding::Alone => {
+                tracing::error!(
+                    "the member at {url} calls this node as one of its cluster: it serves no more"
+                );
+                status.founding = Founding::Displaced { by: url.clone() };
+            }
+            Founding::Settled | Founding::Displaced { .. } => {}
+        }
+    }
+}
