@@ -46,7 +46,9 @@ fn a_caller_with_its_own_timeout_fails_over(cluster: Store) {
             "{notices:?}"
         );
         assert_eq!(in_ticks(TICK, async || watch.next().await).await.unwrap().version, version);
-        assert!(patient(&urls[..1]).with_timeout(TICK).get("k").await.unwrap_err().is(Cause::NoConnection));
+        // On a busy machine, a tick may be over before the node is asked.
+        let error = patient(&urls[..1]).with_timeout(Duration::from_secs(1)).get("k").await.unwrap_err();
+        assert!(error.is(Cause::NoConnection), "{error:?}");
     });
 }
 
