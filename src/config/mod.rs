@@ -293,7 +293,8 @@ impl Loaded {
 
     fn new(mut env: BTreeMap<String, OsString>, overrides: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
         env.extend(overrides.iter().map(|&(name, value)| (name.into(), value.into())));
-        let near_misses = Vec::from_iter(env.keys().filter_map(|name| check_name(name)));
+        let given = env.iter().filter(|(_, value)| !value.is_empty());
+        let near_misses = Vec::from_iter(given.filter_map(|(name, _)| check_name(name)));
         let mut errors = ConfigErrors::default();
 
         let mut vars = Vec::new();

@@ -57,14 +57,25 @@ impl NearMiss {
     /// Records an error if a protection is off because of it. Otherwise it returns a warning.
     pub(super) fn report(self, raw: &RawConfig, errors: &mut ConfigErrors) -> Option<String> {
         let NearMiss { variable, setting, advice } = self;
-        let Some(unset) = PROTECTIONS.iter().find(|one| one.name == setting && one.given(raw).is_none())
-        else {
+        let Some(unset) = PROTECTIONS.iter().find(|one| one.name == setting && !is_on(one, raw)) else {
             return Some(format!("{variable} is not a setting and was ignored: {advice}"));
         };
-        let problem =
+        let mut problem =
             format!("it is not set, and {variable} is not a setting: set {setting}, or unset {variable}");
+        if setting == DATA_DIR.name {
+            problem.push_str(". If a raft member has run without it, move ./data/<NODE_ID> there first");
+        }
         errors.push(unset, None, problem);
         None
+    }
+}
+
+/// Returns true if the protection is set. Either of two settings gives the token.
+fn is_on(protection: &Setting, raw: &RawConfig) -> bool {
+    let tokens = [CLUSTER_TOKEN, CLUSTER_TOKEN_FILE];
+    match tokens.iter().any(|token| token.name == protection.name) {
+        true => tokens.iter().any(|token| token.given(raw).is_some()),
+        false => protection.given(raw).is_some(),
     }
 }
 
@@ -159,7 +170,14 @@ mod tests {
             }
         }
 
-        for harmless in [&[("DURABILTY", "x"), ("DURABILITY", "disk")][..], &[("WRITE_QOURUM", "2")]] {
+        assert!(load(&[("DATADIR", "x")]).unwrap_err().to_string().contains("move ./data/<NODE_ID>"));
+        assert_eq!(load(&[("DATADIR", "")]).unwrap().warnings, [""; 0]);
+
+        for harmless in [
+            &[("DURABILTY", "x"), ("DURABILITY", "disk")][..],
+            &[("CLUSTER_TOKEN_FILES", "x"), ("CLUSTER_TOKEN", "known-to-the-nodes-alone")],
+            &[("WRITE_QOURUM", "2")],
+        ] {
             let warnings = load(harmless).unwrap().warnings;
             assert!(warnings[0].starts_with(&format!("{} is not a setting", harmless[0].0)), "{warnings:?}");
         }
