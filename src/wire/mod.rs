@@ -49,7 +49,7 @@ pub(crate) use crate::security::{ClientTls, Source};
 pub(crate) use client::Credentials;
 pub use client::HttpClient;
 pub(crate) use client_urls::{ADDRESS_HEADER, ClientUrls};
-pub(crate) use compatibility::protocol::{BUILD_HEADER, Build};
+pub(crate) use compatibility::protocol::{BUILD_HEADER, Build, OLDEST_PEER};
 pub use compatibility::versions::Versions;
 pub(crate) use data_page::{DataItem, DataPage};
 pub(crate) use download::{Download, Downloaded};

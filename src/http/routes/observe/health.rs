@@ -28,6 +28,7 @@ use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{
     ClusterView, Condition, DelayStatus, MemberStatus, ModeStatus, NodeView, RecoveryStatus, Role,
 };
+use crate::wire::OLDEST_PEER;
 
 /// The state of a node and, if it leads, of its followers.
 #[derive(Serialize, ToSchema)]
@@ -84,8 +85,7 @@ pub(crate) struct HealthResponse {
     /// The backups in a follower's `DATA_DIR` of data that the cluster has gone on without.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     given_up_files: Vec<String>,
-    /// What keeps this node's cluster from going back to 0.10.0. It is empty, because that release has
-    /// every format and feature of this one.
+    /// What keeps this node's cluster from going back to older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollback_obstacles: Option<Vec<RollbackObstacle>>,
     #[serde(flatten)]
@@ -100,10 +100,17 @@ pub(crate) struct HealthResponse {
 struct RollbackObstacle {
     /// The oldest release that works with it.
     needs: &'static str,
-    reason: String,
+    reason: &'static str,
     /// How to remove the obstacle.
     advice: &'static str,
 }
+
+/// The only obstacle: that release has every format and feature of this one.
+const TOO_OLD: RollbackObstacle = RollbackObstacle {
+    needs: OLDEST_PEER,
+    reason: "this node rejects nodes of that release",
+    advice: "Roll back one release at a time, and ask again after each.",
+};
 
 /// The parts of the answer that only one role has.
 #[derive(Serialize, ToSchema)]
@@ -511,7 +518,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.timing = Some(api.replication.timing().into());
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
     answer.given_up_files = api.replication.given_up_files();
-    answer.rollback_obstacles = Some(Vec::new());
+    answer.rollback_obstacles = Some(vec![TOO_OLD]);
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)
 }

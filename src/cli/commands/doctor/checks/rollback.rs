@@ -2,9 +2,8 @@
 
 use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
+use crate::wire::OLDEST_PEER as OLDEST;
 
-/// The oldest release whose nodes work with those of this one.
-const OLDEST: &str = "0.10.0";
 const NEWEST: &str = env!("CARGO_PKG_VERSION");
 
 /// Orders releases by their numbers. A name without three numbers is newer than all.
