@@ -64,7 +64,7 @@ reasons! {
     QuorumNotReached, "quorum_not_reached", NotAWrite, "too few nodes responded to a quorum read; quorum mode counts those that are in sync with the newest epoch";
     NoLeader, "no_leader", Nowhere, "no leader is known, or it does not respond, or only it can do this";
     NoQuorum, "no_quorum", Nowhere, "raft mode: a majority of the members cannot be reached";
-    NoCluster, "no_cluster", Nowhere, "raft mode: this node waits for one of `PEERS` to let it join; the message says what is missing";
+    NoCluster, "no_cluster", Nowhere, "raft mode: this node waits to join a cluster, or has given way to one; the message says what to do";
     Removed, "removed", Nowhere, "this node was removed from its cluster; in raft mode it can join again with an empty `DATA_DIR`";
     Unreachable, "unreachable", Nowhere, "the node that is to be added, or to which a request is relayed, cannot be reached";
     NotCaughtUp, "not_caught_up", NotAWrite, "this node did not catch up in time";
