@@ -27,10 +27,11 @@ impl Founding {
 }
 
 impl Peers {
-    /// Returns true until a node that listens has founded its cluster, or knows that it will not.
+    /// Returns true until a node that listens has founded its cluster and serves, or knows that it will not.
     pub(crate) fn is_founding(&self) -> bool {
         let status = self.status.read();
-        !status.was_member && matches!(status.founding, Founding::Listening | Founding::Alone)
+        matches!(status.founding, Founding::Listening | Founding::Alone)
+            && !(status.was_member && self.is_current())
     }
 
     /// Records that this node's cluster has other members.
