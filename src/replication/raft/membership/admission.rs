@@ -60,9 +60,9 @@ impl Admission {
         let peers = &self.cluster.peers;
         // While the cluster is being formed, its id would be on the other node's disk first. If this node died then, the other one
         // would belong to a cluster that never existed.
-        let status = peers.status();
+        let (own, status) = (peers.cluster_id(), peers.status());
         let admits = !status.is_forming && !status.founding.is_displaced();
-        let Some(cluster_id) = peers.cluster_id().filter(|_| admits) else {
+        let Some(cluster_id) = own.filter(|_| admits) else {
             let message = format!("{NO_CLUSTER}: ask another one");
             return Err(Refusal::new(RefusalReason::Unavailable, message));
         };
