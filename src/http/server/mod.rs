@@ -7,6 +7,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod departure;
+mod fragments;
 mod idle;
 mod slots;
 mod socket;
