@@ -2,20 +2,16 @@
 
 use crate::cli::commands::doctor::report::{Check, Finding, Level, SEE_NODES};
 use crate::cli::commands::doctor::survey::Survey;
+use crate::store::release_order;
 use crate::wire::OLDEST_PEER as OLDEST;
 
 const NEWEST: &str = env!("CARGO_PKG_VERSION");
 
-/// Orders releases by their numbers. A name without three numbers is newer than all.
-fn rank(release: &str) -> [u64; 3] {
-    let numbers: Option<Vec<u64>> = release.split('.').map(|number| number.parse().ok()).collect();
-    numbers.and_then(|numbers| numbers.try_into().ok()).unwrap_or([u64::MAX; 3])
-}
-
 /// Checks the value of `--rollback-to`. Nothing stands in the way of a release from the future, so a typo
 /// would pass for safe.
 pub(in super::super) fn parse_target(text: &str) -> Result<String, String> {
-    if rank(text) > rank(NEWEST) {
+    let is_release = text.split('.').count() == 3 && text.split('.').all(|number| number.parse::<u64>().is_ok());
+    if !is_release || release_order(text) > release_order(NEWEST) {
         return Err(format!("give a release up to {NEWEST}, such as {OLDEST}"));
     }
     Ok(text.to_owned())
@@ -55,8 +51,8 @@ fn obstacles(survey: &Survey) -> Vec<Obstacle<'_>> {
 pub(super) fn rollback(survey: &Survey, target: Option<&str>) -> Check {
     let obstacles = obstacles(survey);
     let Some(target) = target else {
-        let worst = obstacles.iter().max_by_key(|obstacle| rank(obstacle.needs));
-        let summary = match worst.filter(|worst| rank(worst.needs) > rank(OLDEST)) {
+        let worst = obstacles.iter().max_by_key(|obstacle| release_order(obstacle.needs));
+        let summary = match worst.filter(|worst| release_order(worst.needs) > release_order(OLDEST)) {
             Some(Obstacle { needs, node, reason, .. }) => {
                 let node = node.map(|node| format!("{node}: ")).unwrap_or_default();
                 format!("safe to {needs}, but to no older release ({node}{reason})")
@@ -66,7 +62,7 @@ pub(super) fn rollback(survey: &Survey, target: Option<&str>) -> Check {
         return Check::new("rollback", Some(summary), Vec::new());
     };
 
-    if rank(target) < rank(OLDEST) {
+    if release_order(target) < release_order(OLDEST) {
         let detail = format!("{NEWEST} cannot roll back to {target}: it works only with {OLDEST} or later");
         let advice = format!(
             "Roll back to {OLDEST} first, then run that release's quorate doctor --rollback-to {target}."
@@ -74,7 +70,7 @@ pub(super) fn rollback(survey: &Survey, target: Option<&str>) -> Check {
         return Check::new("rollback", None, vec![Finding::new(Level::Bad, detail, advice)]);
     }
 
-    let findings = obstacles.iter().filter(|obstacle| rank(obstacle.needs) > rank(target)).map(|obstacle| {
+    let findings = obstacles.iter().filter(|obstacle| release_order(obstacle.needs) > release_order(target)).map(|obstacle| {
         let detail = format!("not safe to {target}: {}", obstacle.reason);
         obstacle.node.into_iter().fold(Finding::new(Level::Bad, detail, obstacle.advice), Finding::at)
     });
