@@ -9,6 +9,7 @@
 # of followers that are running. A quorum-mode cluster that is up is measured as it is; where there is none, one is started for
 # the measurement and taken down after it. DIR gets report.html, its charts as SVG, and results.json.
 # Without --repeats, --writes, --duration and --rate, it takes about 20 s, or as long as 100 writes for each quorum need.
+# The writes ask for durability=memory, because a busy disk flattens the curve. --durability disk measures the default.
 # The keys are deleted after a successful run. Exit code 1 if a follower ends up different from the leader.
 #
 # It starts a cluster with the image in QUORATE_IMAGE, if that is set in the shell or in .env. Otherwise it
@@ -179,6 +180,9 @@ fi
 
 # A mistyped delay spoils the measurement. The leader warns of it at its start.
 docker logs "$leader" 2>&1 | head -n 50 | grep -o '[A-Za-z_]* is not a setting[^"]*' | sort -u | sed 's/^/warning: /' >&2 || true
+
+# The bench of an older image would leave it to the leader, whose default is disk.
+if [[ " $* " != *" --durability"* ]]; then set -- --durability memory "$@"; fi
 
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.

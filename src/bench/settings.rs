@@ -15,7 +15,7 @@ use crate::wire::PeerUrl;
 pub(crate) struct Settings {
     /// The mode of the cluster.
     pub mode: Mode,
-    /// What the writes of `quorums` ask for; `None` leaves it to the cluster.
+    /// What the writes of `quorums` ask for; `None` in raft mode, which has no choice.
     pub durability: Option<Durability>,
     /// Each quorum is measured with `durability=disk` too.
     #[serde(skip)]

@@ -34,7 +34,8 @@ pub struct Row {
     pub quorum: usize,
     /// The time for which the client waited for them at most.
     pub timeout_us: u64,
-    /// The time at which it was answered; `None` if that many had not acknowledged it in time.
+    /// The time at which it was answered; `None` if that many had not acknowledged it in time. In quorum mode a `disk`
+    /// write then still waits for its fsyncs.
     pub answered_us: Option<u64>,
     /// Raft mode: when a majority had it on disk.
     pub commit_us: Option<u64>,

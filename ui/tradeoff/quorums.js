@@ -32,6 +32,8 @@ function onDisk({ quorum, isUnavailable }) {
   const { client_p50_ms, source } = latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum) ?? {};
   return client_p50_ms && { ...client_p50_ms, isEstimate: source !== "measured" };
 }
+/** @type {() => boolean} */
+const isDiskDefault = () => latest.prediction?.predict?.durability === "disk";
 /** @type {(band: import("./marks.js").Band) => string} */
 function withBand({ value, low, high }) {
   const plain = (end) => (end === null ? "∞" : ms(end).replace("\u00a0ms", ""));
@@ -120,11 +122,13 @@ const showCosts = byQuorum("cost", {
     if (picked().isUnavailable) return UNAVAILABLE;
     const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
-    const disk = extras.disk.checked && onDisk(picked());
+    // The large figure is that of a `memory` write, and must not pass for what this cluster's clients get.
+    const disk = (extras.disk.checked || isDiskDefault()) && onDisk(picked());
     const sentences = [
       `is predicted at the leader${measured?.p50_ms ? `, and ${ms(measured.p50_ms.value)} was measured` : ""}.`,
       extras.tails.checked && p99_ms && `p99: ${ms(p99_ms.value)}.`,
       extras.client.checked && client_p50_ms && `At a nearby client: ${ms(client_p50_ms.value)}.`,
+      isDiskDefault() && "Writes here also wait for the disk by default.",
       disk && `On disk, at a client: ${withBand(disk)}${disk.isEstimate ? ", only an estimate" : ""}.`,
     ];
     return sentences.filter(Boolean).join(" ");

@@ -9,7 +9,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::numbers::{round, short_difference, short_millis, significant, thousands};
 use super::picture::Picture;
-use super::text::{busy_machine, describe, describe_problem, equality, least_and_most, range};
+use super::text::{busy_machine, describe, describe_problem, equality, least_and_most, memory_note, range};
 use super::{QuorumFigures, Report, Settings};
 use crate::bench::converge::Convergence;
 use crate::bench::load::RunLength;
@@ -19,6 +19,10 @@ use crate::observe::LatencySummary;
 use crate::wire::PeerUrl;
 
 const STYLE: &str = include_str!("page.css");
+
+/// Only for quorum mode: a raft member applies its log in order.
+const WHY_EQUAL: &str = "Messages overtake each other, but the replicas end up equal because the leader gives every \
+                         write a version, and on every node each key keeps its highest version.";
 
 /// The page, with these pictures in it as they are drawn.
 pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
@@ -48,6 +52,7 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
                         h2 { "Mean latency" }
                         (by_durability(report, means))
                         p.settings { (describe(report)) }
+                        @if let Some(note) = memory_note(&report.settings) { p.settings { (note) } }
                     }
                 }
                 @for warning in warnings(report) { p.warning { (warning) } }
@@ -114,6 +119,9 @@ fn verdict(report: &Report) -> Markup {
     let rows = [&report.quorums[..], &report.disk_quorums].concat();
     let differs = rows.iter().any(|row| matches!(row.convergence, Convergence::Different { .. }));
     let (state, headline, detail) = match (&report.failure, equality(&rows, report)) {
+        (None, Some(equal)) if report.settings.mode == Mode::Quorum => {
+            ("good", "Consistent", format!("Checked that {equal}. {WHY_EQUAL}"))
+        }
         (None, Some(equal)) => ("good", "Consistent", format!("Checked that {equal}.")),
         (failure, _) => (
             "bad",

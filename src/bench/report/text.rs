@@ -8,7 +8,7 @@ use crate::bench::converge::Convergence;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{OpenLoop, RunLength};
 use crate::bench::others::SHARE_MAX;
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::LatencySummary;
 
 impl Report {
@@ -19,6 +19,9 @@ impl Report {
         text.push_str(&self.section(&self.quorums));
         if !self.disk_quorums.is_empty() {
             text.push_str(&format!("\nwith durability=disk:\n\n{}", self.section(&self.disk_quorums)));
+        }
+        if let Some(note) = memory_note(&self.settings) {
+            text.push_str(&format!("{note}\n"));
         }
         if let Some(warning) = busy_machine(self) {
             text.push_str(&format!("warning: {warning}\n"));
@@ -51,6 +54,18 @@ impl Report {
         }
         text
     }
+}
+
+/// Says that the figures are not those of a default write, if the run has measured no such write.
+pub(super) fn memory_note(settings: &Settings) -> Option<&'static str> {
+    is_memory_only(settings).then_some(
+        "The writes asked for durability=memory, because the subject is the delays and a busy disk flattens the curve.\n\
+         A cluster's default is disk, and --durability disk measures that.",
+    )
+}
+
+fn is_memory_only(settings: &Settings) -> bool {
+    settings.durability == Some(Durability::Memory) && !settings.adds_disk
 }
 
 /// That other processes have spoiled the figures, if they have.
@@ -109,8 +124,11 @@ fn describe_with(report: &Report, leader: &str) -> String {
         false => format!("{leader} and {} followers", settings.followers.len()),
     };
     let delays = settings.delay.map_or(String::new(), |delay| format!(", {} delay to each", range(delay)));
-    let durability =
-        settings.durability.map(|durability| format!("; durability={durability}")).unwrap_or_default();
+    let durability = match settings.durability {
+        // Otherwise `memory_note` says it.
+        Some(durability) if !is_memory_only(settings) => format!("; durability={durability}"),
+        _ => String::new(),
+    };
     format!("{amount} of {bytes} bytes on {keys} keys for each quorum; {load}\n{cluster}{delays}{durability}")
 }
 
@@ -291,6 +309,34 @@ the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs 
                 assert_eq!(text.contains("other processes used"), is_warned, "{text}");
                 assert_eq!(text.contains("used 47 % of this machine"), is_warned, "{text}");
             }
+        }
+    }
+
+    #[test]
+    fn a_run_in_memory_says_that_the_default_is_disk() {
+        for (durability, adds_disk, is_noted) in [
+            (Some(Durability::Memory), false, true),
+            (Some(Durability::Memory), true, false),
+            (Some(Durability::Disk), false, false),
+            (None, false, false),
+        ] {
+            let mut report = report(vec![row(1)]);
+            report.settings.durability = durability;
+            report.settings.adds_disk = adds_disk;
+
+            for text in [report.text(), report.files().unwrap().remove(0).1] {
+                assert_eq!(text.contains("--durability disk measures that"), is_noted, "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_page_says_why_replicas_end_up_equal_only_where_messages_overtake_each_other() {
+        for (mode, is_said) in [(Mode::Quorum, true), (Mode::Raft, false)] {
+            let mut report = report(vec![row(1)]);
+            report.settings.mode = mode;
+            let page = report.files().unwrap().remove(0).1;
+            assert_eq!(page.contains("keeps its highest version"), is_said, "{page}");
         }
     }
 

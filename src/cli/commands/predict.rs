@@ -70,6 +70,7 @@ struct PredictionFields {
     quorums: Vec<QuorumFields>,
     #[serde(default)]
     disk: Vec<DiskFields>,
+    durability: Option<String>,
     message: Option<String>,
     note: Option<String>,
 }
@@ -167,7 +168,7 @@ async fn recommend(args: PredictArgs) -> Result<(), CliError> {
     let rows = decode(&read(file).map_err(|error| wrong(error.to_string()))?).map_err(wrong)?;
     let newest =
         rows.last().ok_or_else(|| wrong("it has no rows, so the cluster's size is unknown".to_owned()))?;
-    let advice = advise(&rows, &needs, newest.mode, newest.followers.len());
+    let advice = advise(&rows, &[], &needs, newest.mode, newest.followers.len());
     let text = match args.target.json {
         true => serde_json::to_string(&advice).map_err(|error| CliError::Failed(error.to_string()))?,
         false => advice.choice.why,
@@ -181,8 +182,17 @@ fn read(file: &Path) -> std::io::Result<String> {
 
 /// A line for each quorum.
 fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
-    let PredictionFields { write_quorum, rows: writes, n_eff, saturated, quorums, disk, message, note } =
-        serde_json::from_slice(prediction)?;
+    let PredictionFields {
+        write_quorum,
+        rows: writes,
+        n_eff,
+        saturated,
+        quorums,
+        disk,
+        durability,
+        message,
+        note,
+    } = serde_json::from_slice(prediction)?;
     if let Some(message) = message {
         return Ok(format!("{message}\n"));
     }
@@ -213,10 +223,15 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
     }));
     let on_disk: Vec<String> =
         disk.iter().map(|each| format!("quorum {}: {} ms", each.quorum, each.p50_ms)).collect();
+    let is_disk_default = durability.as_deref() == Some("disk");
     let remarks = [
         (!disk.is_empty()).then(|| format!("The table is for durability=memory. P50 with durability=disk: {}.", on_disk.join(", "))),
         disk.iter().any(|each| each.source.as_deref() == Some("estimated")).then(|| {
             "That is a rough estimate until clients write with durability=disk. --json has its band.".to_owned()
+        }),
+        is_disk_default.then(|| {
+            "This cluster's default is durability=disk: such a write takes longer than in the table, and no more reads are stale after it."
+                .to_owned()
         }),
         Some(
             "P50, P95 and P99 are at the leader. CLIENT P50 is at a client next to it, if all clients changed to that quorum."

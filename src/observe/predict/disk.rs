@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::bands::{LatencyBand, round_ms};
 use super::client::{ClientLoad, quantile};
+use super::{Prediction, QuorumPrediction};
 use crate::observe::fsyncs::TimedWrite;
 
 /// Writes that a median needs, and that a 95th percentile needs.
@@ -38,14 +39,9 @@ pub(crate) struct DiskLatency {
 
 /// The latency of each quorum that enough of the `timed` writes have reached.
 pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<DiskLatency> {
-    let are_trials = timed.iter().filter(|write| write.is_trial).count() * 2 > timed.len();
+    let are_trials = are_mostly_trials(timed);
     let of_quorum = |rank: usize| {
-        let alike = timed.iter().filter(|write| write.is_trial == are_trials);
-        // The response to an fsync may overtake the acknowledgement.
-        let times_us = Vec::from_iter(alike.filter_map(|write| {
-            let synced_us = *write.synced_us.get(rank)?;
-            Some((write.held_us.get(rank).map_or(synced_us, |held_us| synced_us.min(*held_us)), synced_us))
-        }));
+        let times_us = held_and_synced_us(timed, rank);
         let total_us = |level: f64| quantile(times_us.iter().map(|(_, synced_us)| *synced_us), level);
         let [low_us, p50_us, high_us] = match are_trials {
             true => estimate(&times_us, load)?,
@@ -70,6 +66,55 @@ pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<D
     (0..).map_while(of_quorum).collect()
 }
 
+/// Turns the p99 of each quorum into that of `disk` writes, for as many quorums as `timed` has figures for.
+/// Returns a further sentence for a recommendation, which says so; `None` if there are none.
+///
+/// The stale reads stay as they are. They are an upper bound, because a `disk` write gets its response later.
+pub(super) fn add_fsyncs(prediction: &mut Prediction, timed: &[TimedWrite]) -> Option<String> {
+    let are_trials = are_mostly_trials(timed);
+    let mut largest = None;
+    for QuorumPrediction { quorum, p99_ms, .. } in &mut prediction.quorums {
+        let times_us = held_and_synced_us(timed, *quorum - 1);
+        if times_us.len() < MEDIAN_WRITES_MIN {
+            break;
+        }
+        largest = Some(*quorum);
+        let Some(p99) = p99_ms else { continue };
+
+        // Trials are too few for a p99 of their own, and their slowest ones flush the writes of others.
+        let added_us = if are_trials {
+            quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), 0.5)?
+        } else {
+            quantile(times_us.iter().map(|(_, synced_us)| *synced_us), 0.99)? - p99.value * 1e3
+        };
+        let later = |ms: f64| round_ms((ms * 1e3 + added_us.max(0.0)).round() as u64);
+        *p99 = LatencyBand { value: later(p99.value), low: later(p99.low), high: p99.high.map(later) };
+    }
+
+    let largest = largest?;
+    let source = if are_trials { "estimated" } else { "measured" };
+    let mut note = format!(" The latency is {source} for durability=disk, this cluster's default.");
+    if largest < prediction.quorums.len() {
+        note.push_str(&format!(" Above quorum {largest} no fsync was timed, so one comes on top."));
+    }
+    Some(note)
+}
+
+fn are_mostly_trials(timed: &[TimedWrite]) -> bool {
+    timed.iter().filter(|write| write.is_trial).count() * 2 > timed.len()
+}
+
+/// The times until `rank + 1` followers held each write, and had it on disk. Only the commoner kind of write counts.
+fn held_and_synced_us(timed: &[TimedWrite], rank: usize) -> Vec<(u64, u64)> {
+    let are_trials = are_mostly_trials(timed);
+    let alike = timed.iter().filter(|write| write.is_trial == are_trials);
+    // The response to an fsync may overtake the acknowledgement.
+    Vec::from_iter(alike.filter_map(|write| {
+        let synced_us = *write.synced_us.get(rank)?;
+        Some((write.held_us.get(rank).map_or(synced_us, |held_us| synced_us.min(*held_us)), synced_us))
+    }))
+}
+
 /// The lowest, the likely and the highest median at the leader, from the times until trials were held and on disk.
 fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3]> {
     let held_us = |level: f64| quantile(times_us.iter().map(|(held_us, _)| *held_us), level);
@@ -88,7 +133,8 @@ fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3
 
 #[cfg(test)]
 mod tests {
-    use super::super::simulation::{SimulatedLoad, recorded};
+    use super::super::simulation::{SimulatedLoad, recorded, rows};
+    use super::super::{Question, predict};
     use super::*;
 
     fn load_of(clients: usize) -> Option<ClientLoad> {
@@ -132,6 +178,31 @@ mod tests {
     fn the_band_allows_for_varying_delays_and_for_trials_that_are_all_disturbed() {
         let times_us = [100, 200, 300, 400, 500].map(|held_us| (held_us, held_us + 2_000));
         assert_eq!(estimate(&times_us, None), Some([1_200.0, 2_300.0, 2_400.0]));
+    }
+
+    #[test]
+    fn trials_add_their_median_fsync_to_the_quorums_that_they_reach() {
+        let in_memory = predict(&rows(&SimulatedLoad::new(8), 4000, 1), &Question::default());
+        let mut on_disk = in_memory.clone();
+        assert_eq!(add_fsyncs(&mut on_disk, &[]), None);
+        assert_eq!(on_disk, in_memory);
+
+        let note = add_fsyncs(&mut on_disk, &trials()).unwrap();
+        assert!(note.contains("estimated") && note.contains("Above quorum 2 "), "{note}");
+        for (nth, expected_ms) in [4.0, 4.0, 0.0, 0.0, 0.0].into_iter().enumerate() {
+            let p99_ms = |prediction: &Prediction| prediction.quorums[nth].p99_ms.unwrap().value;
+            let added_ms = p99_ms(&on_disk) - p99_ms(&in_memory);
+            assert!((added_ms - expected_ms).abs() < 0.02, "{nth}: {added_ms}");
+        }
+    }
+
+    #[test]
+    fn a_disk_write_is_never_said_to_be_faster_than_one_in_memory() {
+        let in_memory = predict(&rows(&SimulatedLoad::new(8), 4000, 1), &Question::default());
+        let mut on_disk = in_memory.clone();
+        let quick = TimedWrite { synced_us: vec![1; 5], ..TimedWrite::default() };
+        assert!(add_fsyncs(&mut on_disk, &vec![quick; 50]).is_some());
+        assert_eq!(on_disk, in_memory);
     }
 
     #[test]

@@ -11,8 +11,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::bands::{LatencyBand, as_percent};
+use super::disk::add_fsyncs;
 use super::{Question, QuorumPrediction, StaleReads, predict};
 use crate::mode::Mode;
+use crate::observe::fsyncs::TimedWrite;
 use crate::observe::rows::Row;
 
 /// Limits that a quorum has to meet.
@@ -60,8 +62,20 @@ pub struct Candidate {
 /// so they are chosen only if `below` is set. The reason speaks of them in any case. In raft mode a quorum below the majority
 /// is never chosen: the write would wait for the majority all the same.
 pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool) -> Recommendation {
+    recommend_on_disk(rows, &[], slo, write_quorum, below)
+}
+
+/// Does what [`recommend`] does, for writes that also wait for fsyncs like those of `timed`.
+pub(crate) fn recommend_on_disk(
+    rows: &[Arc<Row>],
+    timed: &[TimedWrite],
+    slo: &Slo,
+    write_quorum: usize,
+    below: bool,
+) -> Recommendation {
     let question = Question { r: slo.r, times_ms: vec![slo.t_ms], ..Question::default() };
-    let prediction = predict(rows, &question);
+    let mut prediction = predict(rows, &question);
+    let disk_note = add_fsyncs(&mut prediction, timed).unwrap_or_default();
     if let Some(why) = prediction.message {
         return Recommendation { quorum: None, why, candidates: Vec::new() };
     }
@@ -93,7 +107,7 @@ pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool)
         ),
         (None, None) => obstacles(&all, slo),
     };
-    Recommendation { quorum: best.map(|best| best.quorum), why, candidates }
+    Recommendation { quorum: best.map(|best| best.quorum), why: why + &disk_note, candidates }
 }
 
 impl Candidate {
@@ -179,6 +193,19 @@ mod tests {
             "{}",
             answer.why
         );
+    }
+
+    #[test]
+    fn the_latency_limit_holds_for_writes_that_wait_for_disks() {
+        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
+        let timed = vec![TimedWrite { synced_us: vec![7_000; 5], ..TimedWrite::default() }; 50];
+        for (p99_ms, quorum) in [(1.25, None), (8.0, Some(3))] {
+            let slo = Slo { max_stale: 0.4, t_ms: 0.0, r: 1, p99_ms };
+            let choice = recommend_on_disk(&rows, &timed, &slo, 1, false);
+            assert_eq!(choice.quorum, quorum, "{}", choice.why);
+            assert!(choice.why.contains("at most 7 ms"), "{}", choice.why);
+            assert!(choice.why.contains("measured for durability=disk"), "{}", choice.why);
+        }
     }
 
     #[test]

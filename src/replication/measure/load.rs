@@ -4,6 +4,8 @@
 //! not when the one before is done: writes that share a message count as one in a prediction. They take turns among the
 //! quorums, so that each prediction has a measurement. Some are read back from a follower at once: the usual probes are too few to measure
 //! the staleness of every quorum.
+//!
+//! The writes ask for `memory`: their keys are throwaway, and a busy disk would hide what each quorum costs.
 
 use std::future::ready;
 use std::iter::repeat;
@@ -14,6 +16,7 @@ use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use crate::mode::Durability;
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::outcome::{Write, WriteFailure};
@@ -114,7 +117,8 @@ impl Load {
             let change = Change::put(Value::from_json_text(&number.to_string()));
             let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: false };
             let arrived_at = Instant::now();
-            let outcome = replication.submit(write.into_request(None)).await.map(|done| done.written.version);
+            let request = write.into_request(Some(Durability::Memory));
+            let outcome = replication.submit(request).await.map(|done| done.written.version);
             if let (Ok(version), Some(follower)) = (&outcome, reader) {
                 replication.read_back(observer, key, *version, arrived_at, follower).await;
             }

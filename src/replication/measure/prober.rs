@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::input::QuorumSize;
+use crate::mode::Durability;
 use crate::observe::rows::Probe;
 use crate::observe::{Observer, PROBE_TIMES_MS, micros};
 use crate::replication::Replication;
@@ -113,7 +114,8 @@ impl Replication {
         {
             start.await;
         }
-        let written = self.submit(write.into_request(None)).await?.written;
+        // After an fsync, the read would leave later than it was asked to: predictions count from the acknowledgement.
+        let written = self.submit(write.into_request(Some(Durability::Memory))).await?.written;
         let answered_at = Instant::now();
         let write = AnsweredWrite { version: written.version, key, arrived_at, answered_at };
         let peek = |follower, key| self.peek_at(follower, key);

@@ -36,8 +36,8 @@ pub(crate) struct BenchArgs {
     /// The cluster's mode: quorum (injected delays) or raft (on disk, no delays)
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true, default_value_t = Mode::Quorum)]
     pub mode: Mode,
-    /// Quorum mode: the durability of the writes, or both in turn. Gives the followers of its own cluster disks, in TMPDIR
-    /// [default: the cluster's; its own has no disks]
+    /// Quorum mode: the durability of the writes, or both in turn. Gives the nodes of its own cluster disks, in TMPDIR
+    /// [default: memory, whatever the cluster's DURABILITY; its own has no disks]
     #[arg(long, value_enum, ignore_case = true)]
     pub durability: Option<Durabilities>,
     /// Repetitions of each quorum. The quorums take turns, and the report shows the spread [default: as many short
@@ -246,11 +246,18 @@ impl BenchArgs {
 
     /// The settings of a run on these nodes.
     pub(super) fn settings(&self, plan: &Plan, nodes: MeasuredNodes) -> Settings {
+        let durability = match (self.mode, self.durability) {
+            (Mode::Raft, _) => None,
+            (Mode::Quorum, Some(Durabilities::Disk)) => Some(Durability::Disk),
+            // The subject is the delays, and a busy disk would hide what each quorum costs.
+            (Mode::Quorum, None | Some(Durabilities::Memory | Durabilities::Both)) => {
+                Some(Durability::Memory)
+            }
+        };
+
         Settings {
             mode: self.mode,
-            durability: self
-                .durability
-                .map(|asked| if asked == Durabilities::Disk { Durability::Disk } else { Durability::Memory }),
+            durability,
             adds_disk: self.durability == Some(Durabilities::Both),
             leader: nodes.leader,
             followers: nodes.followers,
@@ -315,6 +322,22 @@ mod tests {
         assert_eq!((plan.by_time.unwrap().total.as_secs(), plan.delay), (20, Some(DEFAULT_DELAY)));
         assert_eq!((args.writers, args.keys, args.value_bytes), (16, 100, 64));
         assert_eq!(args.quorums_of(5).unwrap(), [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn writes_ask_for_memory_unless_told_otherwise() {
+        for (line, durability, adds_disk) in [
+            ("", Some(Durability::Memory), false),
+            ("--leader a:1", Some(Durability::Memory), false),
+            ("--durability disk", Some(Durability::Disk), false),
+            ("--durability both", Some(Durability::Memory), true),
+            ("--mode raft", None, false),
+        ] {
+            let (args, plan) = read(line).unwrap();
+            let nodes = MeasuredNodes { leader: PeerUrl::parse("a:1").unwrap(), followers: Vec::new() };
+            let settings = args.settings(&plan, nodes);
+            assert_eq!((settings.durability, settings.adds_disk), (durability, adds_disk), "{line}");
+        }
     }
 
     #[test]

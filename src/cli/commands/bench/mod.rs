@@ -122,7 +122,7 @@ async fn start(
         ports: Ports::Any,
         log: "warn".into(),
         raft_data: data_in(Mode::Raft),
-        follower_data: data_in(Mode::Quorum),
+        quorum_data: data_in(Mode::Quorum),
         quiet: true,
         secrets,
         env: Vec::new(),

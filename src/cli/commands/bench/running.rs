@@ -30,6 +30,8 @@ pub(super) async fn delays(client: &HttpClient, leader: &PeerUrl) -> Option<Unif
 }
 
 /// Deletes the keys of the run. If that fails, as with too many keys, the measurements still hold.
+///
+/// This write has the cluster's own durability: after a `memory` delete, a power cut could bring the keys back.
 pub(super) async fn delete_keys(client: &HttpClient, settings: &Settings) {
     let body = serde_json::json!({"prefix": settings.key_prefix}).to_string();
     let response = client.post(&format!("{}/delete_prefix", settings.leader), &[], body.into()).await;

@@ -86,7 +86,7 @@ fn show(api: &Api) -> Response {
 
 /// Start or stop writes to 64 hidden keys, with each quorum in turn. They end after five minutes, or with the leadership.
 ///
-/// The leader writes 250 times a second, below `_quorate/probe/load/`.
+/// The leader writes 250 times a second, below `_quorate/probe/load/`. In quorum mode the writes ask for `durability=memory`.
 #[utoipa::path(put, path = "/api/load", operation_id = "switch_load", tag = "cluster", request_body = LoadRequest,
     security((), ("cluster_token" = [])),
     responses((status = 200, description = "The load from now on", body = LoadResponse), TokenErrors, BodyErrors, LeaderErrors))]

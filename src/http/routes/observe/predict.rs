@@ -22,12 +22,15 @@ use crate::http::codec::response::{SuccessStatus, serialized, typed};
 use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
 use crate::http::turns::whole_turn;
+use crate::mode::Durability;
+use crate::observe::fsyncs::TimedWrite;
 use crate::observe::predict::{
-    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook, recommend as choose,
+    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook, recommend_on_disk,
 };
 use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
+use crate::replication::quorum::DurabilityStatus;
 use crate::replication::reason::Reason;
 use crate::security::Role;
 use crate::wire::RELAYED;
@@ -54,6 +57,9 @@ pub(crate) struct PredictionResponse {
     /// Quorum mode: the latency with `durability=disk`, for the quorums that the followers' disks can reach. `quorums` is with `memory`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     disk: Vec<DiskLatency>,
+    /// Quorum mode: `memory` or `disk`, what a write gets unless it asks for the other.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    durability: Option<&'static str>,
 }
 
 impl PredictionResponse {
@@ -151,11 +157,28 @@ async fn prediction(
         _ => Vec::new(),
     };
     let source = Source::new(api, &recorded);
+    let durability = default_durability(api).map(Durability::as_str);
     aside(move || {
         let content = outlook(&recorded.rows, Some(&recorded.cycles_us), &question);
-        PredictionResponse { source, disk: content.with_disks(&timed), content }
+        PredictionResponse { source, disk: content.with_disks(&timed), durability, content }
     })
     .await
+}
+
+/// The leader's `DURABILITY`. `None` in raft mode, where the rows include the fsync.
+fn default_durability(api: &Api) -> Option<Durability> {
+    match api.replication.durability()? {
+        DurabilityStatus::Leader(leader) => Some(leader.default),
+        DurabilityStatus::Follower { .. } => None,
+    }
+}
+
+/// The timed fsyncs, if a write waits for such ones by default.
+fn awaited_fsyncs(api: &Api) -> Vec<TimedWrite> {
+    match (&api.replication, default_durability(api)) {
+        (Replication::Quorum(quorum), Some(Durability::Disk)) => quorum.timed_writes(),
+        _ => Vec::new(),
+    }
 }
 
 /// Computes on a thread of its own.
@@ -201,7 +224,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
         ("tolerate" = Option<u64>, Query, description = "How many failures must not stop writes: of followers, or in raft mode of any members; 0 if only `survive` is given"),
         ("max_stale" = Option<f64>, Query, description = "The share of reads that may be stale, from 0 to 1"),
         ("t_ms" = Option<f64>, Query, description = "The time from a write's response to the read, in milliseconds; 0 if it is not given"),
-        ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds"),
+        ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds, with the cluster's default durability"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer failures. `survive` and `tolerate` always do"),
     ),
@@ -231,11 +254,12 @@ pub(crate) async fn recommend(
     };
     let source = Source::new(&api, &recorded);
     let RecordedRows { rows, mode, followers, write_quorum, .. } = recorded;
+    let timed = awaited_fsyncs(&api);
     let (content, eligible) = aside(move || {
         if !is_by_failures {
-            return (choose(&rows, &needs.slo(), write_quorum, below), None);
+            return (recommend_on_disk(&rows, &timed, &needs.slo(), write_quorum, below), None);
         }
-        let advice = advise(&rows, &needs, mode, followers);
+        let advice = advise(&rows, &timed, &needs, mode, followers);
         (advice.choice, Some(advice.eligible))
     })
     .await?;
@@ -267,7 +291,7 @@ fn parse_needs(query: &Query<'_>) -> Result<Needs, String> {
 /// |---|---|
 /// | `version`, `key`, `bytes`, `mode` | the write |
 /// | `arrived_us` | its arrival, since the first recorded write |
-/// | `quorum`, `timeout_us`, `answered_us` | what the client waited for, how long at most, and when it got its response (`null`: not in time) |
+/// | `quorum`, `timeout_us`, `answered_us` | what the client waited for, how long at most, and when it got its response (`null`: not in time). In quorum mode that is without the wait for an fsync |
 /// | `commit_us` | raft mode: when a majority had it on disk |
 /// | `followers[].delay_us`, `sent_us`, `ack_us` | the injected delay, the departure and the acknowledgement (`null`: not within `WRITE_TIMEOUT`) |
 /// | `followers[].visible_us` | the earliest and the latest instant from which a read there sees it |
