@@ -3,9 +3,16 @@
 #   docker compose build leader
 #   docker compose up --wait
 #
-# Each follower keeps its data in a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The leader has
-# no data. WRITE_QUORUM, DURABILITY, MIN_DELAY, MAX_DELAY and RESTORE_FROM belong to it alone, so a change replaces only that container.
-# Settings come from .env or the shell: .env.example lists them.
+# A write is acknowledged once its quorum of followers has it on disk. To time the delays without the fsyncs:
+#
+#   DURABILITY=memory docker compose up --wait
+#
+# Each node has a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The
+# followers' volumes hold the data. The leader's holds only the cluster's identity, so that it does not serve
+# an empty store if theirs are lost.
+#
+# WRITE_QUORUM, DURABILITY, MIN_DELAY, MAX_DELAY and RESTORE_FROM belong to the leader alone, so a change
+# replaces only that container. Settings come from .env or the shell: .env.example lists them.
 
 x-node: &node
   image: ${QUORATE_IMAGE:-quorate}
@@ -29,6 +36,7 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
 
 x-settings: &settings
+  DATA_DIR: /data
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
@@ -43,7 +51,6 @@ x-settings: &settings
 x-follower: &follower
   <<: *settings
   ROLE: follower
-  DATA_DIR: /data
 
 services:
   leader:
@@ -61,7 +68,7 @@ services:
       ADVERTISE_CLIENT: "127.0.0.1:${LEADER_PORT:-8000}"
       FOLLOWERS: follower1:5000,follower2:5000,follower3:5000,follower4:5000,follower5:5000
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
-      DURABILITY: ${DURABILITY:-memory}
+      DURABILITY: ${DURABILITY:-disk}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
       # No settings, but a common guess. The leader can only warn of what it gets.
@@ -71,7 +78,7 @@ services:
       BACKUP_DIR_IF_UNSET: ${QUORATE_BACKUP_DIR:-}
       BACKUP_EVERY_IF_UNSET: ${QUORATE_BACKUP_EVERY:-}
       BACKUP_KEEP_IF_UNSET: ${QUORATE_BACKUP_KEEP:-}
-    volumes: ["restore:/restore", "quorum-scheduled-backups:/scheduled-backups"]
+    volumes: ["leader:/data", "restore:/restore", "quorum-scheduled-backups:/scheduled-backups"]
     ports: ["127.0.0.1:${LEADER_PORT:-8000}:5000"]
 
   follower1:
@@ -109,6 +116,7 @@ volumes:
   restore:
   # Neither `backups` nor at /backups: an override may have such a volume, which `down --volumes` would then remove.
   quorum-scheduled-backups:
+  leader:
   follower1:
   follower2:
   follower3:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Brings the composed cluster up for real and hurts it: builds the image, follows the tutorials, kills a follower,
+# Brings the composed cluster up for real and hurts it: builds the image, follows the tutorials, kills all nodes, kills a follower,
 # cuts one off from the network and joins it again, restarts and kills the leader, changes the quorum. Meanwhile writers
 # write and delete, and keep an account of every answer. At the end all six nodes must be equal, with every acknowledged
 # write and none that was refused. Then images that somebody else has built (scripts/docker_test/class.sh), a secured cluster
@@ -468,14 +468,48 @@ answer=$(curl --silent --json '{"key":"greeting","value":1}' "$(url follower1)/w
 [[ $answer == *'"error":"not_leader"'* ]] || fail "a follower answered a write with $answer"
 ok "what curl writes to the leader it reads from all six"
 
+# ---- a crash of all nodes ---------------------------------------------------------------------------------------------
+
+# Once the writers have stopped, all six must be equal and agree with the accounts.
+has_lost_nothing() {
+  local complaints
+  until_true 30 "all six to be equal" are_equal
+  ok "all six hold the same $(wc -l <"$work/data.leader") keys, values and versions"
+  sed '/^greeting\t/d' "$work/data.leader" >"$work/data"
+  complaints=$(judge "$work/data" "$work"/account.[0-9])
+  [ -z "$complaints" ] || fail "$complaints"
+  ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were unknown, $(count refused) refused"
+}
+
+# start_writers FIRST: each number has its own keys and account, so it serves only once.
+start_writers() {
+  local writer
+  rm -f "$work/stop"
+  publish_leader
+  for ((writer = $1; writer < $1 + writers; writer++)); do
+    : >"$work/account.$writer"
+    write_and_account "$writer" &
+  done
+}
+
+in_node leader serve --print-settings | grep -E '^DURABILITY +disk ' >/dev/null || fail "writes do not wait for disks"
+mapfile -t all_six < <(containers | cut -d ' ' -f 2)
+start_writers 1
+writes_go_on "with all nodes up"
+
+# The writers stop before the nodes return, because a later write to a key would hide the loss of an earlier one.
+docker kill "${all_six[@]}" >/dev/null
+touch "$work/stop"
+wait
+docker start "${all_six[@]}" >/dev/null
+until_true 60 "the leader to be ready after kill -9 of all nodes" is_ready leader
+until_true 30 "all followers to be up" is_whole
+has_lost_nothing
+
 # ---- faults -----------------------------------------------------------------------------------------------------------
 
-publish_leader
-for ((writer = 1; writer <= writers; writer++)); do
-  : >"$work/account.$writer"
-  write_and_account "$writer" &
-done
-writes_go_on "with all nodes up"
+start_writers $((1 + writers))
+writes_go_on "after kill -9 of all nodes"
 
 docker kill "$(container follower2)" >/dev/null
 until_true 10 "follower2 to be called down" has_state follower2 down
@@ -545,12 +579,7 @@ writes_go_on "by all five, with WRITE_QUORUM=5, and only the leader was made ane
 
 touch "$work/stop"
 wait
-until_true 30 "all six to be equal" are_equal
-ok "all six hold the same $(wc -l <"$work/data.leader") keys, values and versions"
-sed '/^greeting\t/d' "$work/data.leader" >"$work/data"
-complaints=$(judge "$work/data" "$work"/account.[0-9])
-[ -z "$complaints" ] || fail "$complaints"
-ok "of $(count acked) acknowledged writes none is lost; $(count unknown) were unknown, $(count refused) refused"
+has_lost_nothing
 
 serves_the_host leader follower1 6
 serves_added_services leader:5000 follower1:5000
@@ -575,6 +604,33 @@ kept_after "down and up"
 exports_and_imports leader
 restores leader follower5
 until_true 30 "all followers to be up" is_whole
+
+# status_of PATH [CURL_OPTION…]: the status of the leader's response.
+status_of() { curl --silent --max-time 10 --output /dev/null --write-out '%{http_code}' "${@:2}" "$(url leader)$1"; }
+
+# Any starting leader is `recovering`. One that names its file has heard the followers, and rejected them.
+waits_for_its_data() {
+  local health
+  health=$(curl --silent --max-time 5 "$(url leader)/health")
+  [[ $health == *'"status":"recovering"'* && $health == *leader.json* ]]
+}
+
+run scripts/lib/compose.sh down || fail "the cluster did not go down"
+docker volume rm "$project"_follower{1..5} >/dev/null
+run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up with empty followers"
+until_true 60 "the leader to wait for its data" waits_for_its_data
+[ "$(status_of /ready)" = 503 ] || fail "a leader with empty followers is ready"
+[ "$(status_of '/read?key=saved')" = 503 ] || fail "a leader with empty followers serves a read"
+[ "$(status_of /write --json '{"key":"saved","value":2}')" = 503 ] || fail "a leader with empty followers takes a write"
+ok "a leader whose followers have lost their volumes does not serve an empty store"
+
+run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
+run scripts/lib/compose.sh up --no-build --detach || fail "no new cluster came up"
+until_true 60 "the leader of a new cluster to be ready" is_ready leader
+until_true 30 "all followers to be up" is_whole
+[ "$(status_of '/read?key=saved')" = 404 ] || fail "down --volumes has kept a key"
+at leader put fresh 1 >/dev/null || fail "the new cluster takes no write"
+ok "down --volumes gives a fresh cluster"
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 

@@ -4,6 +4,8 @@
 Callgrind's counts repeat within a few percent on a busy machine, where times do not. Each figure is the difference
 between runs of many and of few requests that last equally long. So the start-up cancels out, and so does work on a
 timer, such as the hash check, whose share would grow with valgrind's slowness. It needs valgrind.
+
+The nodes have no disks, because the number of fsync requests per write depends on the disk's speed.
 """
 
 import argparse
@@ -114,7 +116,7 @@ def main() -> int:
         directory = args.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
         def serve(tool: list[str], **settings: str) -> int:
-            env = {"PATH": os.environ["PATH"], **PATIENT, **settings}
+            env = {"PATH": os.environ["PATH"], "DATA_DIR": ":memory:", **PATIENT, **settings}
             process = stack.enter_context(subprocess.Popen([*tool, args.binary, "serve"], env=env))
             stack.callback(process.kill)
             return process.pid
@@ -125,6 +127,7 @@ def main() -> int:
         leader = serve(
             callgrind,
             ROLE="leader",
+            DURABILITY="memory",
             PORT=str(port),
             FOLLOWERS=",".join(f"127.0.0.1:{p}" for p in followers),
             IDEMPOTENCY_MAX=str(IDEMPOTENCY_KEYS),

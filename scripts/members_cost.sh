@@ -63,7 +63,7 @@ has_members() {
 measure() {
   local run=$work/run leader nth
   mkdir "$run"
-  start_node "$run/n0"
+  start_node "$run/n0" BOOTSTRAP=1
   await grep --quiet --no-messages 'listening on' "$run/n0.log"
   leader=$(grep --only-matching --max-count 1 --perl-regexp 'listening on \Khttp://[0-9.:]+' "$run/n0.log")
   for ((nth = 1; nth < $1 + $2; nth++)); do

@@ -199,11 +199,13 @@ train() {
   quorate bench --repeats 1 --duration 1s --writers 1 --report "$work/report"
   quorate bench --repeats 1 --duration 1s --quorums 1,3,5
 
-  echo "training: quorum mode in memory"
+  echo "training: quorum mode without delays"
   start_cluster --base-port 0 --min-delay 0 --max-delay 0
   fill_buffers
-  load 12s --quorums 3 --writers 1
-  load 8s --quorums 3 --writers 64
+  load 12s --quorums 3 --durability memory --writers 1
+  load 8s --quorums 3 --durability memory --writers 64
+  load 6s --quorums 3 --durability disk --writers 1
+  load 6s --quorums 3 --durability disk --writers 64
   load 1s --quorums 1,5 --keys 20000 --value-bytes 256
   observe
   load 1s --quorums 3
@@ -214,7 +216,7 @@ train() {
   without_node leader true
   stop_cluster
 
-  echo "training: quorum mode with disks and TLS"
+  echo "training: quorum mode with TLS, and a restart from its disks"
   local disks=(--data "$work/disks" --tls --followers 3 --write-quorum 2 --min-delay 0 --max-delay 0)
   start_cluster --base-port 0 "${disks[@]}"
   load 2s --quorums 2 --durability both --writers 1

@@ -58,8 +58,8 @@ class Cluster:
     """A leader and five followers, or the members in raft mode. `with Cluster(…) as cluster:` ends them all."""
 
     def __init__(self, program, mode, members=3, is_loaded=True, has_disks=False, **settings):
-        """`members` counts in raft mode. `has_disks` is for the followers of quorum mode. The settings are for its
-        leader, or for all members."""
+        """`members` counts in raft mode. `has_disks` gives quorum mode its default durability; without it, no fsync
+        blurs the delays that the checks predict. The settings are for its leader, or for all members."""
         self.token = secrets.token_hex(16)
         self.folder = tempfile.TemporaryDirectory(prefix="quorate-dashboard-")
         self.log = open(f"{self.folder.name}/log", "w+")
@@ -82,13 +82,19 @@ class Cluster:
         ports = free_ports(6)
         shared = {"CLUSTER_TOKEN": self.token, "BACKUP_DIR": f"{self.folder.name}/backups", "log": self.log,
                   "CONSUL_API": "1"}
+
+        def node(name, port, **own):
+            data = f"{self.folder.name}/{name}" if has_disks else ":memory:"
+            return Node(program, name, port, DATA_DIR=data, **shared, **own)
+
         for nth, port in enumerate(ports[1:], 1):
-            disk = {"DATA_DIR": f"{self.folder.name}/follower{nth}"} if has_disks else {}
-            self.nodes.append(Node(program, f"follower{nth}", port, ROLE="follower", **shared, **disk))
-        followers = ",".join(node.url for node in self.nodes)
+            self.nodes.append(node(f"follower{nth}", port, ROLE="follower"))
+        followers = ",".join(follower.url for follower in self.nodes)
         # Delays that outweigh what else the machine is doing: the writes are independent, and soon enough for a prediction.
         settings = {"MIN_DELAY": "1ms", "MAX_DELAY": "4ms", **settings}
-        leader = Node(program, "leader", ports[0], ROLE="leader", FOLLOWERS=followers, **shared, **settings)
+        if not has_disks:
+            settings["DURABILITY"] = "memory"
+        leader = node("leader", ports[0], ROLE="leader", FOLLOWERS=followers, **settings)
         self.nodes.insert(0, leader)
 
     def start_raft(self, program, members, settings):

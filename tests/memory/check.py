@@ -46,6 +46,7 @@ class Node:
     def __init__(self, name, binary, settings):
         self.name, self.container, self.peak_mib = name, f"{NAME}-{name}", 0
         settings = {"NODE_ID": name, "HOST": "0.0.0.0", "ADVERTISE": f"{name}:5000", "CLUSTER_TOKEN": NAME, **settings}
+        settings["DATA_DIR"] = "/data"
         docker(
             *(
                 "create",
@@ -239,7 +240,7 @@ def main(binary):
         check_mode(
             "quorum", binary, {"leader": leader, "follower1": {"ROLE": "follower"}, "follower2": {"ROLE": "follower"}}
         )
-        member = {"MODE": "raft", "DATA_DIR": "/data", "PEERS": "n0:5000,n1:5000,n2:5000", "EXPECT_NODES": "3"}
+        member = {"MODE": "raft", "PEERS": "n0:5000,n1:5000,n2:5000", "EXPECT_NODES": "3"}
         check_mode("raft", binary, dict.fromkeys(["n0", "n1", "n2"], member))
 
 

@@ -194,7 +194,8 @@ systemctl start quorate
 test -s /var/lib/quorate/data/quorum.sqlite
 printf '%s\n' ROLE=leader PORT=8000 DATA_DIR= FOLLOWERS=localhost:8002 WRITE_QUORUM=1 >$settings
 timeout 120 systemctl restart quorate
-systemd-run --quiet --unit follower --service-type notify env ROLE=follower PORT=8002 quorate serve
+systemd-run --quiet --unit follower --service-type notify env ROLE=follower PORT=8002 DATA_DIR=/var/tmp/follower quorate serve
 eventually status_begins "ready"
 eventually quorate put kept 1
-same "$(journalctl --unit quorate | grep --count 'DATA_DIR is not used' || true)" 0
+# An empty DATA_DIR means ./data/NODE_ID, which must be where the sandbox lets the node write.
+test -s "/var/lib/quorate/data/$HOSTNAME/leader.json"

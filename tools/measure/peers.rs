@@ -34,7 +34,7 @@ const STARTS: usize = 3;
 pub(super) enum Peer {
     /// This project.
     Quorate,
-    /// Valkey with replicas, `SET` and `WAIT`, nothing on disk.
+    /// Valkey with replicas: `SET`, and `WAIT` or `WAITAOF`.
     Valkey,
     /// This project in raft mode: on the disks of a majority.
     Raft,
@@ -145,9 +145,9 @@ impl Cluster {
             let directory = cluster.folder.join(format!("n{nth}"));
             match peer {
                 Peer::Quorate => {
+                    let data = if work.disks == Disks::None { PathBuf::from(":memory:") } else { directory };
+                    command.env("DATA_DIR", data);
                     quorate(&mut command, nth, address.port(), &followers, work, programs);
-                    command.envs((nth > 0 && work.disks != Disks::None).then_some(("DATA_DIR", directory)));
-                    command.envs((work.disks == Disks::Synced).then_some(("DURABILITY", "disk")));
                 }
                 Peer::Valkey => {
                     valkey(command.arg(programs.of(peer)), nth, address.port(), leader.port());
@@ -307,6 +307,7 @@ fn quorate(
         let (min, max) = delay_us(work);
         command.env("ROLE", "leader").env("FOLLOWERS", followers.join(","));
         command.envs(work.quorum.map(|quorum| ("WRITE_QUORUM", quorum.to_string())));
+        command.env("DURABILITY", if work.disks == Disks::Synced { "disk" } else { "memory" });
         command.env("MIN_DELAY", format!("{min}us")).env("MAX_DELAY", format!("{max}us"));
     } else {
         command.env("ROLE", "follower");

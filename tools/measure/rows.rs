@@ -42,6 +42,7 @@ pub(super) struct Work {
 /// The use that followers make of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disks {
+    /// `DATA_DIR=:memory:` and `DURABILITY=memory`, or no append-only file and `WAIT`.
     None,
     /// Writes are acknowledged from memory: `durability=memory`, or `appendfsync everysec` and `WAIT`.
     Background,
@@ -100,19 +101,19 @@ const fn row(title: &'static str, peers: &'static [Peer], work: Work) -> Row {
     Row { title, work, peers }
 }
 
-/// Quorum mode compared with Valkey.
+/// Quorum mode without disks, compared with Valkey.
 pub(super) const QUORUM: &[Row] = &[
     row("1 writer", IN_MEMORY, Work { clients: 1, ..BASE }),
     row("64 writers", IN_MEMORY, BASE),
     row("64 writers, idempotent", IN_MEMORY, Work { operation: Operation::IdempotentWrite, ..BASE }),
 ];
 
-/// Quorum mode with disks. Idle Valkey replicas report an fsync only once a second. So Valkey has no row for
-/// one writer, and the `disk` rates leave out each client's last request.
+/// Quorum mode with disks, the default write first. Idle Valkey replicas report an fsync only once a second.
+/// So Valkey has no row for one writer, and the `disk` rates leave out each client's last request.
 pub(super) const DISKS: &[Row] = &[
-    row("64 writers, `memory`", IN_MEMORY, Work { disks: Disks::Background, ..BASE }),
     row("64 writers, `disk`", IN_MEMORY, Work { disks: Disks::Synced, ..BASE }),
     row("1 writer, `disk`", &[Quorate], Work { clients: 1, disks: Disks::Synced, ..BASE }),
+    row("64 writers, `memory`", IN_MEMORY, Work { disks: Disks::Background, ..BASE }),
 ];
 
 /// Raft mode compared with etcd.

@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import signal
 import socket
 import ssl
@@ -73,7 +74,8 @@ class Node:
         self.name, self.port, self.log = name, free_port(), directory / f"{name}.log"
         self.address = f"127.0.0.1:{self.port}"
         self.url = f"{scheme}://{self.address}"
-        self.settings = {"NODE_ID": name, "PORT": str(self.port), "ALLOW_FAULTS": "1"}
+        self.data = directory / name
+        self.settings = {"NODE_ID": name, "PORT": str(self.port), "DATA_DIR": str(self.data), "ALLOW_FAULTS": "1"}
         self.process = None
 
     def start(self):
@@ -107,8 +109,7 @@ class Cluster:
         for nth, node in enumerate(self.nodes):
             if mode == "raft":
                 peers = ",".join(node.address for node in self.nodes)
-                data = str(directory / node.name)
-                own = {"MODE": "raft", "PEERS": peers, "EXPECT_NODES": str(size), "DATA_DIR": data}
+                own = {"MODE": "raft", "PEERS": peers, "EXPECT_NODES": str(size)}
                 own |= {"SYNCHRONOUS": "off", "ELECTION_TIMEOUT_MAX": "500ms"}
             elif nth == 0:
                 followers = ",".join(node.address for node in self.nodes[1:])
@@ -160,6 +161,13 @@ class Cluster:
 
     def restart_leader(self):
         self.leader().kill()
+        self.heal()
+
+    def restart_empty(self):
+        """A total data loss. A quorum leader that kept its directory would wait for the data to return."""
+        self.kill()
+        for node in self.nodes:
+            shutil.rmtree(node.data)
         self.heal()
 
     def data(self, prefix):

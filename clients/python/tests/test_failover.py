@@ -118,8 +118,7 @@ def test_a_client_goes_on_after_the_cluster_has_started_empty(connect, tmp_path,
             store.put(f"old{value}", value)
         watch = store.watch(initial=True)
         assert len(watch.poll()) == 5
-        cluster.kill()
-        cluster.heal()
+        cluster.restart_empty()
         # The same key at the same version.
         assert store.put("old0", "new") == 1
         assert store.get("old0").value == "new"

@@ -1,6 +1,5 @@
 """Another cluster, or another history, at an address that the client uses."""
 
-import shutil
 from contextlib import suppress
 
 import pytest
@@ -17,10 +16,7 @@ def test_a_watch_and_a_lock_notice_an_empty_restart_that_they_have_missed(connec
             position = store.put("app/old", 0)
             watch = store.watch(prefix="app/", initial=True)
             assert len(watch.poll()) == 1
-            cluster.kill()
-            for node in cluster.nodes:
-                shutil.rmtree(tmp_path / node.name, ignore_errors=True)
-            cluster.heal()
+            cluster.restart_empty()
             # The first write of the new history, as the lock was of the old one.
             other.put("lock", {"holder": "next", "id": "1"})
             until(lambda: other.put("app/new", 0, quorum="all") > position + 5)
@@ -36,8 +32,7 @@ def test_reads_with_short_timeouts_recover_from_an_empty_restart(connect, tmp_pa
     with Cluster("quorum", tmp_path, size=2, READ_TIMEOUT="30s") as cluster:
         store = connect(cluster.urls)
         store.put("old", 0)
-        cluster.kill()
-        cluster.heal()
+        cluster.restart_empty()
 
         def is_empty():
             with suppress(Unavailable):
