@@ -36,10 +36,10 @@ impl fmt::Display for Mode {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Durability {
-    /// In memory. Followers that have a disk sync it a moment later.
+    /// In memory. Followers that have a disk sync it a moment later. Stored records that name none mean this.
     #[default]
     Memory,
-    /// Synced to disk, with every write before it.
+    /// Synced to disk, with every write that was acknowledged before it began.
     Disk,
 }
 

@@ -8,6 +8,7 @@ mod backups;
 mod error;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
 use crate::replication::outcome::Unavailable;
-use crate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
+use crate::replication::quorum::{DiskSettings, Environment, LeaderFile, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
 use crate::security::Security;
 use crate::tasks::Tasks;
@@ -296,20 +297,22 @@ async fn start_quorum(
         faults: context.faults.clone(),
     };
     let (limits, cluster_name) = (config.limits.clone(), config.cluster_name.clone());
-    match (&config.role, config.follower_dir.clone()) {
-        (RoleConfig::Leader(leader), _) => Ok(Quorum::start_leader(
-            LeaderSettings { leader: leader.clone(), limits, restore },
-            config.durability,
-            config.memory,
-            cluster_name,
-            env,
-        )),
+    let unusable =
+        |directory: &Path, error| StartFailure::Directory { folder: directory.display().to_string(), error };
+    match (&config.role, &config.data_dir) {
+        (RoleConfig::Leader(leader), directory) => {
+            // Nothing is served yet, so this may block.
+            let open = |directory| LeaderFile::open(directory).map_err(|error| unusable(directory, error));
+            let file = directory.as_deref().map(open).transpose()?;
+            let settings = LeaderSettings { leader: leader.clone(), limits, restore, file };
+            Ok(Quorum::start_leader(settings, config.durability, config.memory, cluster_name, env))
+        }
         (_, None) => Ok(Quorum::start_follower(limits, cluster_name, env)),
         (_, Some(directory)) => {
-            let folder = directory.display().to_string();
-            let disk = DiskSettings::new(directory, config.checkpoint_every_bytes, raft::Disk::Threads);
+            let disk =
+                DiskSettings::new(directory.clone(), config.checkpoint_every_bytes, raft::Disk::Threads);
             let follower = Quorum::open_follower(limits, disk, cluster_name, env).await;
-            follower.map_err(|error| StartFailure::Directory { folder, error })
+            follower.map_err(|error| unusable(directory, error))
         }
     }
 }

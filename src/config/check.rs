@@ -5,6 +5,7 @@
 //! follower refuses `FOLLOWERS`, though: it was meant to be a leader, or got its settings by mistake.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
@@ -13,7 +14,7 @@ use super::errors::ConfigErrors;
 use super::raw::RawConfig;
 use super::raw::names::*;
 use super::values::{Check, parse_peer};
-use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, ObserveConfig, RoleConfig};
+use super::{BackupConfig, Config, LeaderConfig, Limits, LogFormat, NO_DIRECTORY, ObserveConfig, RoleConfig};
 use crate::address::PeerUrl;
 use crate::input::QuorumSize;
 use crate::mode::Durability;
@@ -72,7 +73,8 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors, available: usize) -> 
     let limits = check.limits(role);
     let leader = check.leader(role, &limits);
     check.not_its_own_follower(&leader, host, port, advertise.as_ref());
-    let member = check.member(role, &node_id, limits.heartbeat_interval);
+    let data_dir = check.data_dir(role, &node_id);
+    let member = check.member(role, data_dir.clone().unwrap_or_default(), limits.heartbeat_interval);
     check.voter(role, &member);
     check.expected_nodes(role, &member, host, port, advertise.as_ref());
     let backup = check.backup();
@@ -96,7 +98,7 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors, available: usize) -> 
         },
         is_replica: !check.switch(&VOTER),
         durability: check.durability(),
-        follower_dir: check.given(&DATA_DIR).filter(|_| role == Some(NodeRole::Follower)).map(Into::into),
+        data_dir,
         checkpoint_every_bytes: check.snapshot_every_bytes(),
         limits,
         memory: check.memory(available),
@@ -120,6 +122,22 @@ impl Check<'_> {
             )
         });
         consul_api
+    }
+
+    fn data_dir(&mut self, role: Option<NodeRole>, node_id: &str) -> Option<PathBuf> {
+        match self.given(&DATA_DIR) {
+            None => Some(format!("./data/{node_id}").into()),
+            Some(path) if path.eq_ignore_ascii_case(NO_DIRECTORY) => {
+                if role == Some(NodeRole::Member) {
+                    self.reject(
+                        &DATA_DIR,
+                        "a raft member needs a directory, because it must not forget its vote",
+                    );
+                }
+                None
+            }
+            Some(path) => Some(path.into()),
+        }
     }
 
     fn durability(&mut self) -> Durability {
@@ -167,7 +185,7 @@ impl Check<'_> {
             Some("follower") => return Some(NodeRole::Follower),
             Some(_) => self.reject(&ROLE, "it must be leader or follower"),
             None => {
-                let belongs_to_raft = [&PEERS, &DATA_DIR, &BOOTSTRAP];
+                let belongs_to_raft = [&PEERS, &BOOTSTRAP];
                 match belongs_to_raft.into_iter().find(|setting| self.given(setting).is_some()) {
                     Some(other) => self.errors.push_with(
                         &ROLE,
@@ -356,7 +374,7 @@ impl Check<'_> {
     }
 
     fn backup(&mut self) -> BackupConfig {
-        let path = |text: Option<&str>| text.map(std::path::PathBuf::from);
+        let path = |text: Option<&str>| text.map(PathBuf::from);
         BackupConfig {
             restore_from: path(self.given(&RESTORE_FROM)),
             backup_dir: path(self.given(&BACKUP_DIR)),

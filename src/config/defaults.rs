@@ -20,6 +20,6 @@ impl Default for Limits {
 impl Default for MemberConfig {
     fn default() -> MemberConfig {
         let heartbeat_interval = Limits::default().heartbeat_interval;
-        read_nothing(|check| check.member(None, "", heartbeat_interval))
+        read_nothing(|check| check.member(None, "./data/".into(), heartbeat_interval))
     }
 }

@@ -62,7 +62,9 @@ fn default_of(setting: &Setting, config: &Config) -> String {
         (name, _) if name == NODE_ID.name => config.node_id.clone(),
         (name, _) if name == ADVERTISE.name => "(the address it listens on)".to_owned(),
         (name, _) if name == HEARTBEAT_INTERVAL.name => format_duration(config.limits.heartbeat_interval),
-        (name, Some(member)) if name == DATA_DIR.name => member.data_dir.display().to_string(),
+        (name, _) if name == DATA_DIR.name => {
+            config.data_dir.clone().unwrap_or_default().display().to_string()
+        }
         (name, Some(_)) if name == WRITE_QUORUM.name => "(a majority)".to_owned(),
         _ if setting.default.is_empty() => "(not set)".to_owned(),
         _ => setting.default.to_owned(),

@@ -1,6 +1,7 @@
 //! The settings of raft mode. Pure.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::check::{EXPECT_NODES_MAX, MINUTE, NodeRole, SHORTEST};
@@ -16,7 +17,7 @@ impl Check<'_> {
     pub(super) fn member(
         &mut self,
         role: Option<NodeRole>,
-        node_id: &str,
+        data_dir: PathBuf,
         heartbeat: Duration,
     ) -> MemberConfig {
         let peers = self.given(&PEERS).map(|text| self.addresses(&PEERS, text, "member")).unwrap_or_default();
@@ -53,11 +54,10 @@ impl Check<'_> {
                 (problem, format_duration(election_timeout_min / 3))
             });
         }
-        let data_dir = self.given(&DATA_DIR).map_or_else(|| format!("./data/{node_id}"), str::to_owned);
         // Its form has been checked already, for either mode.
         let write_quorum = self.given(&WRITE_QUORUM).and_then(|text| text.parse::<QuorumSize>().ok());
         MemberConfig {
-            data_dir: data_dir.into(),
+            data_dir,
             peers,
             bootstrap,
             expect_nodes,

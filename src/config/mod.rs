@@ -36,10 +36,12 @@ pub use errors::ConfigErrors;
 pub(crate) use in_force::InForce;
 pub use memory::MemoryConfig;
 use raw::RawConfig;
-use raw::names::DATA_DIR;
 pub use raw::{SETTINGS, Setting};
 pub(crate) use system::{available_memory, memory_of_each};
 pub(crate) use unknown::check_name;
+
+/// The `DATA_DIR` of a node in quorum mode that keeps nothing on disk.
+pub(crate) const NO_DIRECTORY: &str = ":memory:";
 
 /// All settings of a node, checked. They are read once, and passed down from here.
 #[derive(Clone, Debug)]
@@ -74,8 +76,8 @@ pub struct Config {
     pub is_replica: bool,
     /// `DURABILITY`.
     pub durability: Durability,
-    /// A follower's `DATA_DIR`.
-    pub follower_dir: Option<PathBuf>,
+    /// `DATA_DIR`; `None` for [`NO_DIRECTORY`].
+    pub data_dir: Option<PathBuf>,
     /// `SNAPSHOT_EVERY_BYTES` in quorum mode.
     pub checkpoint_every_bytes: u64,
     /// Limits and time-outs that every role has.
@@ -322,13 +324,6 @@ impl Loaded {
         };
 
         warnings.extend(config.memory.warning());
-        if matches!(config.role, RoleConfig::Leader(_)) && DATA_DIR.given(&raw).is_some() {
-            warnings.push(
-                "DATA_DIR is not used: a leader needs no disk, because it recovers the data from its \
-                 followers; give each of them one"
-                    .into(),
-            );
-        }
         Ok(Loaded { in_force: in_force::in_force(&raw, &config), config, warnings })
     }
 }

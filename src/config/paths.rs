@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use super::NO_DIRECTORY;
 use super::errors::ConfigErrors;
 use super::raw::RawConfig;
 use super::raw::names::*;
@@ -49,10 +50,12 @@ pub(super) fn check(raw: &RawConfig, errors: &mut ConfigErrors) -> Vec<String> {
     let role = ROLE.given(raw).map(str::trim);
     let mut warnings = Vec::new();
     // Nodes often share an environment, so a setting that this role ignores stops nothing.
-    for (setting, ignored_by) in [(DATA_DIR, "leader"), (BACKUP_DIR, "follower")] {
-        let Some(path) = setting.given(raw).map(str::trim).filter(|_| role != Some(ignored_by)) else {
+    for (setting, ignored_by) in [(DATA_DIR, None), (BACKUP_DIR, Some("follower"))] {
+        let Some(path) = setting.given(raw).map(str::trim) else { continue };
+        let is_no_path = setting.name == DATA_DIR.name && path.eq_ignore_ascii_case(NO_DIRECTORY);
+        if is_no_path || role.is_some() && role == ignored_by {
             continue;
-        };
+        }
         let Some(Suspicion { why, is_certain }) = suspect(path) else { continue };
         let looks_certain =
             |above: &&Path| suspect(&above.to_string_lossy()).is_some_and(|found| found.is_certain);

@@ -61,7 +61,7 @@ settings! {
         followers FOLLOWERS = "", "http://127.0.0.1:8001,http://127.0.0.1:8002,http://127.0.0.1:8003", "quorum-mode leader: the addresses of up to 64 followers, separated by commas";
         write_quorum WRITE_QUORUM = "3", "3", "followers that must hold a write before it is acknowledged, or all; the leader does not count. In raft mode, a majority is the default and the minimum";
         peers PEERS = "", "127.0.0.1:9000,127.0.0.1:9001", "raft mode: members to ask when this node joins or has moved, or one DNS name of all; without it, a new node forms a cluster unless a member calls it within a second";
-        data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; if not set, a follower keeps it in memory only, and a raft member in ./data/<NODE_ID>";
+        data_dir DATA_DIR = "", "./data/node1", "directory of this node's data; ./data/<NODE_ID> if not set. In quorum mode, `:memory:` means none. A leader keeps only the ids of its cluster there";
         host HOST = "127.0.0.1", "127.0.0.1", "IP address to listen on; any but loopback needs CLUSTER_TOKEN, or both AUTH_FILE and PEER_TLS=require";
         port PORT = "5000", "5000", "port for clients and other nodes; 0 lets the system choose";
         advertise ADVERTISE = "", "node1.example.org:5000", "host:port at which other nodes reach this one; the address it listens on if not set. Required with HOST=0.0.0.0, except on a follower, which uses the host name";
@@ -79,7 +79,7 @@ settings! {
     }
 
     "Quorum mode" {
-        durability DURABILITY = "memory", "disk", "leader: where the quorum must hold a write that has no `?durability=`: memory or disk";
+        durability DURABILITY = "disk", "memory", "leader: where the quorum must hold a write that has no `?durability=`: disk or memory. Followers with `DATA_DIR=:memory:` need memory";
         min_delay MIN_DELAY = "0.1ms", "0.1ms", "leader: shortest delay injected before an entry goes to a follower";
         max_delay MAX_DELAY = "1ms", "1ms", "leader: longest delay injected before an entry goes to a follower; set both to 0 for none";
         recovery_wait RECOVERY_WAIT = "2s", "2s", "leader: how long its start waits for all followers when enough have responded";

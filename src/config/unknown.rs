@@ -63,7 +63,7 @@ impl NearMiss {
         let mut problem =
             format!("it is not set, and {variable} is not a setting: set {setting}, or unset {variable}");
         if setting == DATA_DIR.name {
-            problem.push_str(". If a raft member has run without it, move ./data/<NODE_ID> there first");
+            problem.push_str(". If the node has run without it, move ./data/<NODE_ID> there first");
         }
         errors.push(unset, None, problem);
         None

@@ -24,7 +24,7 @@ pub enum StartFailure {
     /// The backup to begin with cannot be used.
     #[error("{0}")]
     Restore(String),
-    /// A follower's `DATA_DIR` cannot be used.
+    /// The `DATA_DIR` of a node in quorum mode cannot be used.
     #[error("the node cannot start from {folder}: {error}")]
     Directory {
         /// The directory.

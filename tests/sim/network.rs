@@ -94,6 +94,7 @@ struct State<Node> {
     /// When the large messages from one node to another that were sent so far have passed.
     passed_at: BTreeMap<(PeerUrl, PeerUrl), Instant>,
     counts: Counts,
+    hides_leaders: bool,
 }
 
 /// The network. Cheap to clone.
@@ -155,6 +156,7 @@ impl<Node: Addressee> Network<Node> {
             way: Way::default(),
             passed_at: BTreeMap::new(),
             counts: Counts::default(),
+            hides_leaders: false,
         };
         Network { state: Arc::new(Mutex::new(state)), resumed: Arc::new(Notify::new()), tasks }
     }
@@ -191,6 +193,11 @@ impl<Node: Addressee> Network<Node> {
 
     pub fn set_weather(&self, weather: Weather) {
         self.state.lock().weather = weather;
+    }
+
+    /// Followers tell no starting leader which one they hear, like those of 0.10.0. So it deposes that one.
+    pub fn hide_leaders(&self) {
+        self.state.lock().hides_leaders = true;
     }
 
     pub fn set_way(&self, way: Way) {
@@ -413,6 +420,13 @@ impl<Node: Addressee> Network<Node> {
     }
 }
 
+fn without_heard_leader(promise: Bytes) -> Bytes {
+    let mut fields: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_slice(&promise).expect("JSON");
+    fields.remove("heard");
+    serde_json::to_vec(&fields).expect("JSON").into()
+}
+
 struct SimTransport<Node> {
     network: Network<Node>,
     from: PeerUrl,
@@ -450,7 +464,10 @@ impl<Node: Addressee> Transport for SimTransport<Node> {
                 }
             };
             let answer = timeout(deadline, answered).await;
-            let answer = answer.unwrap_or_else(|_| Err(PeerError::NoResponse("deadline".into())))?;
+            let mut answer = answer.unwrap_or_else(|_| Err(PeerError::NoResponse("deadline".into())))?;
+            if path == PeerPath::Promise && network.state.lock().hides_leaders {
+                answer.result = answer.result.map(without_heard_leader);
+            }
             // As over HTTP, only a response tells a node which features its peer has.
             versions.record_own(&to);
             // It begins to arrive within the deadline, and adds the time of its bytes to it.

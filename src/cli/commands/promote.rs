@@ -22,8 +22,9 @@ use crate::wire::{Epoch, HttpClient, PeerUrl};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A follower that has heard from the old leader within this time shows that it still runs, even if it cannot be reached from here.
 const SILENCE_MIN_MS: u64 = 1_000;
-/// The settings in a follower's environment that name the follower itself.
-const OF_FOLLOWER: [&str; 6] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "ADVERTISE_CLIENT", "DATA_DIR"];
+/// The settings in a follower's environment that name the follower itself. `DATA_DIR` stays, for the
+/// leader's file: a container may have no other place to write to.
+const OF_FOLLOWER: [&str; 5] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "ADVERTISE_CLIENT"];
 
 /// Arguments of `promote`.
 #[derive(Args)]

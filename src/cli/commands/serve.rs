@@ -67,14 +67,14 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     result.map_err(CliError::without_message)
 }
 
-/// A member's default directory depends on where it is started, and in a container lies outside the volume.
+/// The default directory depends on where it is started, and in a container lies outside the volume.
 fn warn_of_default_directory(config: &Config, in_force: &[InForce]) {
-    if let RoleConfig::Member(member) = &config.role
+    if let Some(data_dir) = &config.data_dir
         && in_force.iter().any(|setting| setting.name == "DATA_DIR" && setting.is_default)
     {
-        let path = std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
+        let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone());
         tracing::warn!(
-            "DATA_DIR is not set, so this member keeps its data in {path:?}, and starts empty without that \
+            "DATA_DIR is not set, so this node keeps its data in {path:?}, and starts empty without that \
              directory: in a container, keep the data on a volume, and set DATA_DIR to it"
         );
     }

@@ -224,10 +224,12 @@ impl Connection {
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();
         let has_fragment = self.socket.fragments.take_for(request.headers());
-        gate.respond(request, Arrival { at, cycle, first_of, origin, departure, has_fragment }).map(move |response| {
-            watch.rest();
-            Ok(self.frame(response, version))
-        })
+        gate.respond(request, Arrival { at, cycle, first_of, origin, departure, has_fragment }).map(
+            move |response| {
+                watch.rest();
+                Ok(self.frame(response, version))
+            },
+        )
     }
 
     /// Settles what concerns the connection in a response to a request of this version.

@@ -35,8 +35,9 @@ impl FragmentSearch {
                 self.matched = None;
                 return Some(index);
             }
-            let is_next =
-                PROTOCOL.get(matched).map_or(matched == PROTOCOL.len() && byte.is_ascii_digit(), |next| *next == byte);
+            let is_next = PROTOCOL
+                .get(matched)
+                .map_or(matched == PROTOCOL.len() && byte.is_ascii_digit(), |next| *next == byte);
             let is_in_word = byte == b'#' || matched == 0 && !byte.is_ascii_whitespace();
             self.matched = if is_next { Some(matched + 1) } else { is_in_word.then_some(0) };
             index += 1;

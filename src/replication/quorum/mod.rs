@@ -14,7 +14,7 @@
 //! write survives. The cluster must then become complete again before the next loss: a restarted node is blank until
 //! the others have restored it.
 //!
-//! A follower may have a disk. A write with `durability=disk` is answered once W followers have synced it, and every
+//! By default a follower has a disk, and a write has `durability=disk`. It is answered once W followers have synced it, and every
 //! `memory` write that was acknowledged before it began. So it survives a power cut of all nodes, with up to W − 1 disks lost. A clean stop of all nodes loses no write at all.
 //!
 //! ```text
@@ -54,6 +54,8 @@
 //!    A new leader skips all of those, so that no version is ever assigned twice.
 //! 9. *Start.* [`recovery::decide`] says which answers a starting leader needs, and which quorums it inherits. A follower with
 //!    data follows only its own cluster and history, and a new directory counts only once the others have recorded it.
+//!    A leader does not go back behind what its [file](leader_file) says, or depose one that is at work
+//!    (`start::rival`).
 //! 10. *Tombstones* are dropped below the backlog's floor: by the leader once W followers hold every version up to
 //!     there, by a follower once it holds them itself, and never from a snapshot that is being received. A
 //!     missing key may then have been deleted at any version up to the last tombstone dropped, so that "no such key"
@@ -81,6 +83,7 @@ pub(crate) mod dependency;
 mod durability;
 pub(crate) mod follower;
 mod leader;
+mod leader_file;
 mod link;
 pub(crate) mod progress;
 mod read_quorum;
@@ -105,6 +108,7 @@ use crate::wire::{Faults, Transport};
 pub use durability::PossibleLoss;
 pub(crate) use durability::{DurabilityStatus, LeaderDurability};
 pub use follower::DiskSettings;
+pub use leader_file::LeaderFile;
 pub use node::Quorum;
 
 /// The world around a node: replaced by a simulation in tests.
@@ -139,6 +143,8 @@ pub struct LeaderSettings {
     pub limits: Limits,
     /// `RESTORE_FROM`: the backup that the cluster begins with, if all followers are blank.
     pub restore: Option<Restore>,
+    /// The file in its `DATA_DIR`, if it has one.
+    pub file: Option<LeaderFile>,
 }
 
 impl LeaderSettings {

@@ -34,7 +34,7 @@ use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
-use crate::store::{Key, LeaseId, Store, Version};
+use crate::store::{Action, Key, LeaseId, PROBE_PREFIX, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{
     Epoch, Incarnation, PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message,
@@ -65,6 +65,9 @@ impl Quorum {
         shared.env.tasks.spawn_until_stopped("recovery", start::recover(shared.clone()));
         shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
         shared.env.tasks.spawn_until_stopped("sweep", shared.clone().sweep_leftovers());
+        if let Some(file) = shared.settings.file.clone() {
+            shared.env.tasks.spawn_until_stopped("leader file", shared.clone().keep_file(file));
+        }
         let tasks = shared.env.tasks.clone();
         Quorum::start(Side::Leader(shared), &tasks)
     }
@@ -230,9 +233,13 @@ impl Quorum {
             Side::Follower(node) => return Err(WriteFailure::NotLeader { leader: node.leader_url() }),
         };
         let asked = request.durability.unwrap_or(shared.default_durability());
-        let durability = shared.durability_of(asked).await;
+        // Nobody misses a probe. So no later write has to save it, and no later leader to look for it.
+        let is_probe = matches!(&request.action, Action::Write(write) if write.key.starts_with(PROBE_PREFIX));
+        let durability = if is_probe { asked } else { shared.durability_of(asked).await };
         let committed = shared.submit(request, durability).await?;
-        shared.note_acknowledged(committed.written.version, asked);
+        if !is_probe {
+            shared.note_acknowledged(committed.written.version, asked);
+        }
         Ok(committed)
     }
 

@@ -1,6 +1,6 @@
 //! What a leader has its followers record, and the steps by which that changes. PURE.
 //!
-//! A leader has no disk. The next one goes by the [`Membership`] that it finds at the followers, so this one
+//! A leader stores none of this. The next one goes by the [`Membership`] that it finds at the followers, so this one
 //! may rely on a change only once enough of them have recorded it. Each step therefore has two halves:
 //!
 //! | change | is announced by | takes effect with |

@@ -200,7 +200,7 @@ fn lock(folder: &Path) -> Result<File, OpenError> {
 }
 
 /// Creates the directory, for its owner alone, if it is missing. Those above it get the usual mode, because others may share them.
-fn create_folder(folder: &Path) -> io::Result<()> {
+pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = folder.ancestors().take_while(|folder| !folder.exists()).collect();
     folder.parent().map_or(Ok(()), fs::create_dir_all)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;

@@ -155,6 +155,18 @@ pub(crate) struct PromiseReply {
     /// From the last heartbeat, if that was of the epoch of that state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graces: Option<GraceReport>,
+    /// In the response to an inquiry: its leader, if that has just been heard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heard: Option<HeardLeader>,
+}
+
+/// A leader that a follower has just heard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeardLeader {
+    /// Its `ADVERTISE`.
+    pub url: PeerUrl,
+    /// The time since its last message, rounded up.
+    pub ms_ago: u64,
 }
 
 /// The last complete state of a follower.

@@ -40,7 +40,7 @@ impl Lesson {
                 assert_eq!(interrupt(&mut cluster.0), 0, "Ctrl-C stops it");
             }
             if block.contains("MAX_DELAY=30ms ") {
-                self.start("--max-delay 30ms", 8000);
+                self.start("--max-delay 30ms --durability memory", 8000);
             } else if block.contains("raft.yml up") {
                 self.start("--mode raft", 9000);
             }

@@ -223,6 +223,24 @@ fn quorum_mode_is_upgraded_and_rolled_back() {
     }
 }
 
+/// The last release keeps everything in memory by default, and this one writes to disk. So the leader goes last,
+/// and first in the rollback.
+#[test]
+#[ignore = "needs the last release: run scripts/upgrade_test.sh"]
+fn default_settings_are_upgraded_and_rolled_back() {
+    let mut durable = Durable::by_default(3, 2);
+    durable.cluster.nodes.iter_mut().for_each(|node| node.program = released());
+    durable.start_all();
+    let writers = Writers::start(&durable.cluster.nodes[..1]);
+    let wait = |cluster: &Cluster, _| cluster.wait_whole(0);
+
+    roll(&mut durable.cluster, &writers, &order(4, 0, false), PROGRAM, wait);
+    durable.kill_all();
+    durable.start_all();
+    roll(&mut durable.cluster, &writers, &order(4, 0, true), &released(), wait);
+    writers.check(&durable.cluster, "quorum, with default settings");
+}
+
 #[test]
 #[ignore = "needs the last release: run scripts/upgrade_test.sh"]
 fn raft_mode_is_upgraded_and_rolled_back() {

@@ -1,6 +1,8 @@
 //! Quorum mode with disks: restarts of all nodes, `durability`, and the commands that go with it.
 
+mod defaults;
 mod directories;
+mod leaders;
 mod power_cuts;
 mod promotion;
 mod returns;

@@ -19,6 +19,15 @@ impl Durable {
         Durable { cluster: Cluster::with_disks(followers, write_quorum, folder.path(), settings), folder }
     }
 
+    /// With the default directories and durability. None of them is started.
+    pub(crate) fn by_default(followers: usize, write_quorum: usize) -> Durable {
+        let mut durable = Durable::new(followers, write_quorum, &[("DATA_DIR", ""), ("DURABILITY", "")]);
+        for node in &mut durable.cluster.nodes {
+            node.working_directory = durable.folder.path().to_owned();
+        }
+        durable
+    }
+
     pub(crate) fn started(followers: usize, write_quorum: usize, settings: &[(&str, &str)]) -> Durable {
         let mut durable = Durable::new(followers, write_quorum, settings);
         durable.start_all();

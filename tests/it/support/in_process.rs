@@ -15,7 +15,14 @@ use serde_json::Value;
 
 /// A node's settings: the defaults of the program, but quick.
 pub(crate) fn config(node_id: &str, role: RoleConfig) -> Config {
-    let mut config = Config::from_vars(&[("ROLE", "follower"), ("NODE_ID", node_id), ("PORT", "0")]).unwrap();
+    let vars = [
+        ("ROLE", "follower"),
+        ("NODE_ID", node_id),
+        ("PORT", "0"),
+        ("DATA_DIR", ":memory:"),
+        ("DURABILITY", "memory"),
+    ];
+    let mut config = Config::from_vars(&vars).unwrap();
     config.role = role;
     config.limits = Limits {
         heartbeat_interval: Duration::from_millis(50),

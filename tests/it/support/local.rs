@@ -1,7 +1,7 @@
 //! A cluster that `quorate cluster` runs.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 use rustix::process::{Signal, kill_process};
@@ -27,15 +27,17 @@ impl LocalCluster {
     }
 
     pub(crate) fn with_input(args: &[&str], input: Stdio) -> LocalCluster {
-        turns::take_one();
         let args: Vec<&str> =
             ["cluster", "--base-port", "0"].into_iter().chain(args.iter().copied()).collect();
-        let mut child = quorate(&args, &[])
-            .stdin(input)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
+        let mut command = quorate(&args, &[]);
+        command.stdin(input);
+        LocalCluster::run(command)
+    }
+
+    pub(crate) fn run(mut command: Command) -> LocalCluster {
+        turns::take_one();
+        let mut child =
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary starts");
         let (send, lines) = channel();
         let streams: [Box<dyn Read + Send>; 2] =
             [Box::new(child.stdout.take().unwrap()), Box::new(child.stderr.take().unwrap())];

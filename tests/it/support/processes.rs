@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -88,6 +89,12 @@ impl Port {
         };
         PORTS.into_iter().find_map(|_| take(next()?)).expect("a free port")
     }
+
+    /// Two ports that follow each other.
+    pub(crate) fn take_pair() -> [Port; 2] {
+        let mut pairs = std::iter::repeat_with(|| [Port::take(), Port::take()]);
+        pairs.find(|[first, second]| first.number + 1 == second.number).unwrap()
+    }
 }
 
 /// A URL where nobody listens. Its port stays taken, or another server of the tests could get it.
@@ -103,6 +110,7 @@ pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 pub(crate) struct Process {
     /// The binary for the next start.
     pub(crate) program: String,
+    pub(crate) working_directory: PathBuf,
     host: Ipv4Addr,
     port: Port,
     env: BTreeMap<String, String>,
@@ -119,6 +127,7 @@ impl Process {
         let port = Port::take();
         let mut process = Process {
             program: PROGRAM.into(),
+            working_directory: ".".into(),
             host: Ipv4Addr::LOCALHOST,
             port,
             env: BTreeMap::new(),
@@ -188,10 +197,14 @@ impl Process {
         let value = |name: &str| self.env.get(name).map_or("", String::as_str);
         // That spares a founder the second for which it listens. A test of that second sets `BOOTSTRAP=0`.
         let founds = value("MODE") == "raft" && value("PEERS").is_empty() && value("EXPECT_NODES").is_empty();
+        // Most tests want a node to forget when it is killed. An empty value gives the default.
+        let in_memory = [("DATA_DIR", ":memory:"), ("DURABILITY", "memory")];
         let mut child = command
             .args(["serve", "--die-with-parent", &std::process::id().to_string()])
             .env_clear()
+            .current_dir(&self.working_directory)
             .envs(founds.then_some(("BOOTSTRAP", "1")))
+            .envs(in_memory.into_iter().filter(|_| value("MODE") != "raft" && self.program == PROGRAM))
             .envs(&self.env)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -504,6 +517,7 @@ impl Cluster {
         let Process { host, port, env, .. } = &self.nodes[node];
         Process {
             program: PROGRAM.into(),
+            working_directory: ".".into(),
             host: *host,
             port: port.clone(),
             env: env.clone(),

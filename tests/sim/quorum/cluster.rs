@@ -299,6 +299,10 @@ impl Sim {
     fn new(plan: Plan) -> Sim {
         let tasks = Tasks::new();
         let network = Network::new(plan.seed, tasks.clone());
+        // Followers that object keep most second leaders out, and the fencing must hold without them too.
+        if plan.seed % 4 != 3 {
+            network.hide_leaders();
+        }
         // More than the list needs, for lists that change.
         let pool: Vec<PeerUrl> = (0..plan.followers + 2)
             .map(|n| PeerUrl::parse(&format!("follower{n}:5000")).expect("a fine address"))
@@ -439,6 +443,7 @@ impl Sim {
                 ..limits()
             },
             restore: self.restore.clone(),
+            file: None,
         };
         let (durability, memory) = (self.plan.disks.unwrap_or_default(), self.plan.workload.memory());
         let quorum = Quorum::start_leader(settings, durability, memory, None, env);

@@ -103,8 +103,13 @@ const MUST_HAPPEN_WITH_DISKS: [&str; 21] = [
     "changes watched",
 ];
 
+fn default_durability() -> Durability {
+    let leader = [("ROLE", "leader"), ("FOLLOWERS", "a:1"), ("WRITE_QUORUM", "1")];
+    quorate::config::Config::from_vars(&leader).expect("valid settings").durability
+}
+
 fn run_seed_with_disks(seed: u64, verbose: bool) -> Outcome {
-    let disks = Some(if seed % 4 == 1 { Durability::Memory } else { Durability::Disk });
+    let disks = Some(if seed % 4 == 1 { Durability::Memory } else { default_durability() });
     seeds::run(seed, cluster::run(Plan { verbose, disks, ..Plan::from_seed(seed) }))
 }
 
@@ -121,7 +126,7 @@ fn two_runs_of_one_seed_with_disks_are_the_same() {
 }
 
 fn run_seed_with_intents(seed: u64, verbose: bool) -> Outcome {
-    let (workload, disks) = (Workload::with_intents(seed), (seed % 5 < 2).then_some(Durability::Disk));
+    let (workload, disks) = (Workload::with_intents(seed), (seed % 5 < 2).then(default_durability));
     seeds::run(seed, cluster::run(Plan { verbose, workload, disks, ..Plan::from_seed(seed) }))
 }
 

@@ -1,4 +1,4 @@
-//! The contents of a folder of `cluster --data`: its members' ports. Written when a cluster is ready, read before the
+//! The contents of the directory of `quorate cluster`: its members' ports. Written when a cluster is ready, read before the
 //! next one is started there, so that a start that cannot work is refused at once.
 
 use std::io::ErrorKind;
@@ -17,6 +17,10 @@ fn file(mode: Mode) -> &'static str {
     }
 }
 
+fn afresh(folder: &Path) -> String {
+    format!("To begin afresh, delete {}, or use --temporary or another --data", folder.display())
+}
+
 /// The members of a folder.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holding {
@@ -29,19 +33,20 @@ pub(super) fn read(folder: &Path, mode: Mode) -> Result<Option<Holding>, String>
     let other = if mode == Mode::Raft { Mode::Quorum } else { Mode::Raft };
     if folder.join(file(other)).exists() {
         return Err(format!(
-            "--data: {} holds a cluster of --mode {other}: say that, or choose another directory",
-            folder.display()
+            "{} holds a cluster of --mode {other}: say that. {}",
+            folder.display(),
+            afresh(folder)
         ));
     }
     let path = folder.join(file(mode));
     let text = match std::fs::read(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(format!("--data: cannot read {}: {error}", path.display())),
+        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
     };
     let holding = serde_json::from_slice(&text);
     holding.map(Some).map_err(|error| {
-        format!("--data: {} cannot be parsed ({error}): remove it if the directory is right", path.display())
+        format!("{} cannot be parsed ({error}): remove it if the directory is right", path.display())
     })
 }
 
@@ -53,17 +58,17 @@ pub(super) fn write(folder: &Path, mode: Mode, cluster: &LocalCluster) -> Result
     let holding = Holding { ports };
     let path = folder.join(file(mode));
     let text = serde_json::to_vec(&holding).map_err(|error| error.to_string())?;
-    std::fs::write(&path, text).map_err(|error| format!("--data: cannot write {}: {error}", path.display()))
+    std::fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 impl Holding {
     /// Refuses to start fewer members than the folder holds, or its members at other ports.
     pub(super) fn check(&self, folder: &Path, mode: Mode, nodes: usize, ports: &Ports) -> Result<(), String> {
+        let afresh = afresh(folder);
         let folder = folder.display();
         if nodes < self.ports.len() && mode == Mode::Quorum {
             return Err(format!(
-                "--followers {}: {folder} holds {}, and the missing ones may have the only copies of a write: leave --followers out, or \
-                 choose another directory",
+                "--followers {}: {folder} holds {}, and the missing ones may have the only copies of a write: leave --followers out. {afresh}",
                 nodes - 1,
                 self.ports.len() - 1
             ));
@@ -71,7 +76,7 @@ impl Holding {
         if nodes < self.ports.len() {
             return Err(format!(
                 "--nodes {nodes}: {folder} holds {} members, and with fewer of them there may be no majority: leave --nodes \
-                 out, or choose another directory",
+                 out. {afresh}",
                 self.ports.len()
             ));
         }
@@ -80,8 +85,7 @@ impl Holding {
         {
             let held: Vec<String> = self.ports.iter().map(u16::to_string).collect();
             return Err(format!(
-                "--base-port {base}: the members in {folder} know each other at the ports {}: leave --base-port out, or \
-                 choose another directory",
+                "--base-port {base}: the members in {folder} know each other at the ports {}: leave --base-port out. {afresh}",
                 held.join(", ")
             ));
         }

@@ -28,7 +28,10 @@ use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
 use crate::cli::process::child::{own_program, terminate};
 use crate::cli::process::notify::NOTIFY_SOCKET;
-use crate::config::{SETTINGS, check_name, format_duration, format_size, memory_of_each, variables};
+use crate::config::{
+    NO_DIRECTORY, SETTINGS, check_name, format_duration, format_size, memory_of_each, variables,
+};
+use crate::mode::Durability;
 use crate::security::random_hex;
 use crate::wire::{Credentials, HttpClient, PeerUrl};
 
@@ -66,8 +69,8 @@ pub(crate) struct ClusterOptions {
     /// Raft mode, with a folder of data for each node below this one; `None` is quorum mode. What quorum mode alone has is then
     /// not used, and the leader that is spoken of is the node that forms the cluster.
     pub raft_data: Option<PathBuf>,
-    /// Quorum mode, with a directory for each follower below this one; `None` keeps everything in memory.
-    pub follower_data: Option<PathBuf>,
+    /// Quorum mode, with a directory for each node below this one; `None` keeps everything in memory.
+    pub quorum_data: Option<PathBuf>,
     /// TLS everywhere, and tokens.
     pub secrets: Option<Secrets>,
     /// More settings for every node; they win over those made from the fields above.
@@ -208,13 +211,17 @@ impl LocalCluster {
             // Each would otherwise count on all of the machine's memory.
             ("MAX_MEMORY_BYTES", format_size(memory_of_each(options.followers + 1))),
         ];
-        if let Some(data) = &options.raft_data {
+        match options.raft_data.as_ref().or(options.quorum_data.as_ref()) {
+            Some(data) => env.push(("DATA_DIR", data.join(id).to_string_lossy().into_owned())),
+            None => env
+                .extend([("DATA_DIR", NO_DIRECTORY.into()), ("DURABILITY", Durability::Memory.to_string())]),
+        }
+        if options.raft_data.is_some() {
             let others: Vec<&str> = self.followers.iter().map(PeerUrl::as_str).collect();
             // The first one forms the cluster, if there is no data yet; the rest ask it to let them join.
             let peers = format!("{},{}", self.leader, others.join(","));
             env.extend([
                 ("MODE", "raft".to_owned()),
-                ("DATA_DIR", data.join(id).to_string_lossy().into_owned()),
                 ("PEERS", peers.trim_end_matches(',').to_owned()),
                 ("BOOTSTRAP", u8::from(is_first).to_string()),
             ]);
@@ -233,12 +240,6 @@ impl LocalCluster {
             ]);
         } else {
             env.push(("ROLE", "follower".to_owned()));
-            env.extend(
-                options
-                    .follower_data
-                    .as_ref()
-                    .map(|data| ("DATA_DIR", data.join(id).to_string_lossy().into_owned())),
-            );
         }
         env.extend(options.secrets.iter().flat_map(Secrets::settings));
         let ours = env.into_iter().map(|(name, value)| (name.to_owned(), value));

@@ -10,7 +10,7 @@ mod local;
 mod ports;
 mod secrets;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -42,11 +42,14 @@ pub(crate) struct ClusterArgs {
     /// Members (raft mode) [default: 5]
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
-    /// Keep the data of all nodes in this directory; the next start has the same nodes and ports [default: in memory; a
-    /// temporary one in raft mode and with --durability]
+    /// Keep the data of all nodes in this directory; the next start has the same nodes and ports [default:
+    /// ./data/<mode>-<base port>]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// The default durability of writes, as DURABILITY; gives the followers disks (quorum mode) [default: memory]
+    /// Keep the data in a temporary directory, and discard it at Ctrl-C. So does --base-port 0 without --data
+    #[arg(long, conflicts_with = "data")]
+    temporary: bool,
+    /// The default durability of writes, as DURABILITY (quorum mode) [default: disk]
     #[arg(long, value_enum, ignore_case = true)]
     durability: Option<Durability>,
     /// Followers that must hold a write before it is acknowledged, or all [default: 3, or N if that is less; raft mode: the
@@ -63,7 +66,7 @@ pub(crate) struct ClusterArgs {
     /// mode: 9000, or those that the members of --data have]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept in --data
+    /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept with the data
     #[arg(long)]
     tls: bool,
     /// Serve Consul's KV and session API too, as CONSUL_API=1
@@ -75,6 +78,17 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    fn default_port(&self) -> u16 {
+        if self.mode == Mode::Raft { 9000 } else { 8000 }
+    }
+
+    /// The directory in which the data outlasts this run, if it does.
+    fn kept_data(&self) -> Option<PathBuf> {
+        let port = self.base_port.unwrap_or(self.default_port());
+        let is_temporary = self.temporary || port == 0;
+        self.data.clone().or_else(|| (!is_temporary).then(|| format!("./data/{}-{port}", self.mode).into()))
+    }
+
     /// Refuses flags of the other mode, which would have no effect.
     fn check_mode(&self) -> Result<(), String> {
         let (others, other) = match self.mode {
@@ -115,19 +129,15 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     // Its nodes always allow faults.
     remark_ignored_settings(&OPTIONS, &["ALLOW_FAULTS"]);
     let is_raft = args.mode == Mode::Raft;
-    let temporary = ((is_raft || args.durability.is_some()) && args.data.is_none())
-        .then(|| Temporary::new("cluster"))
-        .transpose()?;
-    let data = args.data.clone().or(temporary.as_ref().map(|folder| folder.path().to_owned()));
-    let held = match &args.data {
-        Some(folder) => holding::read(folder, args.mode).map_err(CliError::Usage)?,
-        None => None,
-    };
+    let kept = args.kept_data();
+    let temporary = kept.is_none().then(|| Temporary::new("cluster")).transpose()?;
+    let data =
+        temporary.as_ref().map(Temporary::path).or(kept.as_deref()).map(Path::to_owned).unwrap_or_default();
+    let held = holding::read(&data, args.mode).map_err(CliError::Usage)?;
     let ports = match (args.base_port, &held) {
-        (None | Some(0), Some(held)) => Ports::Held(held.ports.clone()),
-        (Some(0), None) => Ports::Any,
-        (Some(base), _) => Ports::From(base),
-        (None, None) => Ports::From(if is_raft { 9000 } else { 8000 }),
+        (None | Some(0), Some(held)) if args.data.is_some() => Ports::Held(held.ports.clone()),
+        (Some(0), _) => Ports::Any,
+        (base, _) => Ports::From(base.unwrap_or(args.default_port())),
     };
     let followers = match is_raft {
         true => args.nodes.or(held.as_ref().map(|held| held.ports.len())).unwrap_or(5).checked_sub(1),
@@ -148,28 +158,26 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         min_delay: args.min_delay.unwrap_or(Duration::from_micros(100)),
         max_delay: args.max_delay.unwrap_or(Duration::from_millis(1)),
         ports,
-        raft_data: data.clone().filter(|_| is_raft),
-        follower_data: data.filter(|_| !is_raft),
+        raft_data: is_raft.then(|| data.clone()),
+        quorum_data: (!is_raft).then(|| data.clone()),
         log: args.log,
         quiet: false,
         secrets: None,
         // It is there to be tried out, and whoever sets a fault needs the token.
-        env: vec![
-            ("ALLOW_FAULTS".into(), "1".into()),
-            ("DURABILITY".into(), args.durability.unwrap_or_default().to_string()),
-        ],
+        env: vec![("ALLOW_FAULTS".into(), "1".into())],
     };
+    options.env.extend(args.durability.map(|durability| ("DURABILITY".into(), durability.to_string())));
     options.env.extend(args.consul.then(|| ("CONSUL_API".into(), "1".into())));
     check(&options).map_err(CliError::Usage)?;
-    if let (Some(folder), Some(held)) = (&args.data, &held) {
-        held.check(folder, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
+    if let Some(held) = &held {
+        held.check(&data, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
-    let for_secrets = (args.tls && args.data.is_none()).then(|| Temporary::new("secrets")).transpose()?;
-    if let Some(folder) =
-        args.data.as_deref().or(for_secrets.as_ref().map(Temporary::path)).filter(|_| args.tls)
-    {
-        options.secrets = Some(Secrets::provide(&folder.join("secrets")).map_err(CliError::Failed)?);
+    std::fs::create_dir_all(&data).map_err(|error| {
+        CliError::Failed(format!("cannot create {}: {error}; use --data DIR, or --temporary", data.display()))
+    })?;
+    if args.tls {
+        options.secrets = Some(Secrets::provide(&data.join("secrets")).map_err(CliError::Failed)?);
     }
     // Dropped half-way by a signal, the start kills what it has started.
     let mut cluster = tokio::select! {
@@ -178,11 +186,9 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
             return Err(CliError::Failed(format!("{signal} before the cluster was ready: stopped")));
         }
     };
-    if let Some(folder) = &args.data {
-        holding::write(folder, args.mode, &cluster).map_err(CliError::Failed)?;
-    }
+    holding::write(&data, args.mode, &cluster).map_err(CliError::Failed)?;
     // Whether anybody can read it or not, the cluster runs.
-    let _ = print(&announcement(&cluster, &options));
+    let _ = print(&announcement(&cluster, &options, args.durability, kept.as_deref()));
     let result = tokio::select! {
         () = supervise(&mut cluster, is_raft) => Err(CliError::Failed("no node is left".into())),
         signal = signals.next() => {
@@ -241,7 +247,7 @@ impl Temporary {
     }
 
     /// The path of the folder.
-    pub(crate) fn path(&self) -> &std::path::Path {
+    pub(crate) fn path(&self) -> &Path {
         self.0.path()
     }
 }
@@ -284,7 +290,12 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
     Ok(())
 }
 
-fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
+fn announcement(
+    cluster: &LocalCluster,
+    options: &ClusterOptions,
+    durability: Option<Durability>,
+    kept: Option<&Path>,
+) -> String {
     let url = |node: &PeerUrl| cluster.credentials.url(node.as_str());
     let admin_token = cluster.credentials.token.as_ref().map(crate::wire::Token::current);
     // In the fragment, which a browser sends to no server.
@@ -309,8 +320,14 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
             format!("a write is acknowledged once {members} of {nodes} members have it on disk")
         }
         None => {
-            format!("a write is acknowledged by {} of {} followers", options.write_quorum, options.followers)
+            let place = if durability == Some(Durability::Memory) { "in memory" } else { "on disk" };
+            let (quorum, followers) = (options.write_quorum, options.followers);
+            format!("a write is acknowledged by {quorum} of {followers} followers once they have it {place}")
         }
+    };
+    let fate = match kept {
+        Some(data) => format!("The data is kept in {}.", data.display()),
+        None => "The data is temporary: Ctrl-C discards it.".to_owned(),
     };
     text.push_str(&format!(
         "\nTheir CLUSTER_TOKEN, made up for this run: {}\n\n\
@@ -319,6 +336,7 @@ fn announcement(cluster: &LocalCluster, options: &ClusterOptions) -> String {
          {curl} '{follower}/read?key=greeting'\n  \
          quorate status --url {leader}\n\n\
          Type `kill {first}` here to crash that node, and `start {first}` to start it again.\n\
+         {fate}\n\
          Ctrl-C stops it.\n\n",
         cluster.cluster_token,
         first = cluster.nodes()[0].id,
@@ -353,7 +371,7 @@ mod tests {
             max_delay: Duration::ZERO,
             ports: Ports::Any,
             raft_data: None,
-            follower_data: None,
+            quorum_data: None,
             log: "info".into(),
             quiet: true,
             secrets: None,

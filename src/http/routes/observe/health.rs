@@ -141,7 +141,7 @@ enum DetailResponse {
         last_contact_ms: Option<u64>,
         /// The epoch in which the follower was last in sync.
         data_epoch: Option<String>,
-        /// Every version up to this one is on its disk. Absent without `DATA_DIR`.
+        /// Every version up to this one is on its disk. Absent with `DATA_DIR=:memory:`.
         #[serde(skip_serializing_if = "Option::is_none")]
         synced_version: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]

@@ -308,6 +308,7 @@ impl Follower {
             promised: self.promised,
             ages: AgeReport::default(),
             graces: None,
+            heard: None,
             highest_version: self.complete.as_ref().map(Complete::highest_version),
             withholds: false,
             complete: self.complete.as_ref().map(|complete| CompleteState {

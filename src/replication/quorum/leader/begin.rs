@@ -1,5 +1,6 @@
 //! The leader takes over what its start has recovered, and begins to serve once enough followers hold that.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
@@ -9,7 +10,7 @@ use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::{Additions, Plan};
 use crate::replication::quorum::tally::Tally;
-use crate::replication::quorum::{LeaderSettings, PossibleLoss};
+use crate::replication::quorum::{LeaderFile, LeaderSettings, PossibleLoss};
 use crate::replication::watch::Gap;
 use crate::store::{Ages, Version};
 use crate::wire::{Epoch, Incarnation, Member};
@@ -87,12 +88,39 @@ impl Shared {
         self.inherit_leftovers(core);
     }
 
+    /// Writes `file` whenever only that keeps the leader from serving. Stops the node if it fails.
+    pub(crate) async fn keep_file(self: Arc<Self>, file: LeaderFile) {
+        loop {
+            self.save_wanted.notified().await;
+            let origin = self.core.lock().record.origin();
+            if file.lacks(origin) {
+                let written = file.clone();
+                let saved = tokio::task::spawn_blocking(move || written.save(origin)).await;
+                if let Err(error) = saved.map_err(std::io::Error::from).flatten() {
+                    tracing::error!("{} cannot be written: {error}: the node stops", file.path().display());
+                    return self.env.tasks.cancel();
+                }
+            }
+            self.serve_if_ready(&mut self.core.lock());
+        }
+    }
+
     /// Begins to serve if enough followers are in sync. Until then, one more failure could lose what the start
     /// has recovered.
     pub(super) fn serve_if_ready(&self, core: &mut Core) {
         // A deposed leader must not serve again because a snapshot is installed late.
         let Phase::Recovering = core.phase else { return };
-        let Some(wanted) = core.record.try_serve(|link| core.progress[link].is_complete()) else { return };
+        let is_in_sync = |link: usize| core.progress[link].is_complete();
+
+        // The file is written before the first acknowledgement, but not before the followers have the ids: a
+        // later start would wait for those in vain.
+        if self.settings.file.as_ref().is_some_and(|file| file.lacks(core.record.origin())) {
+            if core.record.shortfall(is_in_sync).is_none() {
+                self.save_wanted.notify_one();
+            }
+            return;
+        }
+        let Some(wanted) = core.record.try_serve(is_in_sync) else { return };
 
         let has_complete = self.members(core).iter().any(Progress::is_complete);
         assert!(has_complete, "Q10: the leader would serve without a complete follower");

@@ -122,8 +122,8 @@ impl Shared {
             return Ok(());
         }
         let message = format!(
-            "{} of {} followers are up and have a disk, durability=disk needs {quorum}: nothing was stored; give the followers a \
-             DATA_DIR, or ask for durability=memory",
+            "{} of {} followers are up and have a disk, durability=disk needs {quorum}: nothing was stored. Followers with \
+             DATA_DIR=:memory: need DURABILITY=memory at the leader; or give them a directory",
             self.disks_up(core),
             self.follower_count()
         );

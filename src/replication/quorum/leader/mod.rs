@@ -152,6 +152,8 @@ pub(super) struct Shared {
     pub(super) accepted: Notify,
     /// There are [`Leftovers`].
     sweep_wanted: Notify,
+    /// The leader could serve, but its file does not name its history yet.
+    save_wanted: Notify,
 }
 
 impl LinkHandle {
@@ -241,6 +243,7 @@ impl Shared {
             changed: Notify::new(),
             accepted: Notify::new(),
             sweep_wanted: Notify::new(),
+            save_wanted: Notify::new(),
         }
     }
 

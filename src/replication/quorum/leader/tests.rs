@@ -80,6 +80,7 @@ pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -
             ..Limits::default()
         },
         restore: None,
+        file: None,
     };
     let env = Environment {
         node_id: "leader".into(),

@@ -13,6 +13,7 @@ fn promise(shared: &Shared, n: usize) -> PromiseReply {
         directory: None,
         ages: AgeReport::default(),
         graces: None,
+        heard: None,
         status: Success::Success,
         node_id: "f".into(),
         incarnation: incarnation(n),

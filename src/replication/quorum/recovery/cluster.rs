@@ -1,6 +1,6 @@
 //! Sorts out the responses that are of this leader's cluster and history: the first part of the rule in [`super::decide`]. PURE.
 //!
-//! A starting leader has no memory. All that it knows of its cluster is `FOLLOWERS` and `CLUSTER_NAME`. The age of data has no say.
+//! A leader may start on any machine, so here it knows only `FOLLOWERS` and `CLUSTER_NAME`. The age of data has no say.
 
 use std::collections::{BTreeMap, BTreeSet};
 

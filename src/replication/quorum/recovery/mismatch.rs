@@ -76,7 +76,7 @@ pub(crate) fn explain(
         silent => format!(" {}", start_followers(&silent)),
     };
     let advice = format!(
-        "{remedy}, or correct FOLLOWERS. A follower without DATA_DIR loses its data if it restarts.{start}"
+        "{remedy}, or correct FOLLOWERS. A follower without a directory loses its data if it restarts.{start}"
     );
     Wait { why: Obstacle::new(causes.join("; "), advice), ..wait }
 }

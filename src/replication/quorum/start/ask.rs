@@ -18,8 +18,14 @@ const OUTBIDS_MAX: u32 = 8;
 /// 2 s by default.
 const PROMISE_TIMEOUT_FACTOR_MAX: u32 = 4;
 
-/// A follower, the epoch that it was asked to promise ([`Epoch::ZERO`] in an inquiry), and its answer.
-type Asked = (PeerUrl, Epoch, Result<PromiseReply, PeerError>);
+/// A request to a follower, and its outcome.
+pub(super) struct Asked {
+    pub url: PeerUrl,
+    /// The epoch that it was asked to promise; [`Epoch::ZERO`] in an inquiry.
+    pub epoch: Epoch,
+    pub at: Instant,
+    pub result: Result<PromiseReply, PeerError>,
+}
 
 /// How far a starting leader is with one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +52,18 @@ impl<'a> Recovery<'a> {
             sleep(wait).await;
             let request = shared.promise_request(epoch, origin);
             let transport = &*shared.env.transport;
-            let reply = call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
-            (url, epoch, reply)
+            let at = Instant::now();
+            let result =
+                call(transport, &url, Addressee::Anyone, PeerPath::Promise, &request, deadline).await;
+            Asked { url, epoch, at, result }
         }
     }
 
     /// Takes an answer in. Returns the followers to ask (again), and whether to wait before; fails if deposed.
-    pub(super) fn answered(&mut self, (url, epoch, result): Asked) -> Result<Vec<(PeerUrl, bool)>, Epoch> {
+    pub(super) fn answered(
+        &mut self,
+        Asked { url, epoch, at, result }: Asked,
+    ) -> Result<Vec<(PeerUrl, bool)>, Epoch> {
         let is_inquiry = epoch == Epoch::ZERO;
         let mismatch = match &result {
             Err(PeerError::Refused(refusal)) => Mismatch::of(refusal, is_inquiry),
@@ -74,6 +85,7 @@ impl<'a> Recovery<'a> {
                     progress.set_directory(directory);
                     progress.record_contact(Instant::now());
                 });
+                self.note_heard(&url, reply.heard, at);
                 self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
                 self.graces
                     .insert(url.clone(), reply.graces.map(|report| Graces::of(&report, Instant::now())));

@@ -11,6 +11,7 @@
 
 mod ask;
 mod pull;
+mod rival;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +19,10 @@ use std::sync::Arc;
 use ask::Stage;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rival::Rival;
 use tokio::time::{Instant, sleep_until};
 
-use super::leader::{Adopted, Findings, Shared};
+use super::leader::{Adopted, Findings, Phase, Shared};
 use super::recovery::decide::{Adoption, decide};
 use super::recovery::{Additions, Answers, Cluster, Mismatch, Plan, Wait, explain};
 use super::{PossibleLoss, link};
@@ -53,6 +55,8 @@ struct Recovery<'a> {
     answers: Answers,
     /// The followers that reject this leader for a setting.
     mismatches: BTreeMap<PeerUrl, Mismatch>,
+    /// The other leaders that followers have just heard, by follower.
+    rivals: BTreeMap<PeerUrl, Rival>,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
     /// What they know of outages, from the leader whose data they hold.
@@ -78,6 +82,7 @@ impl<'a> Recovery<'a> {
             stages: BTreeMap::new(),
             answers: BTreeMap::new(),
             mismatches: BTreeMap::new(),
+            rivals: BTreeMap::new(),
             ages: BTreeMap::new(),
             graces: BTreeMap::new(),
             outbids: 0,
@@ -114,6 +119,9 @@ impl<'a> Recovery<'a> {
                 },
                 Some(Err(wait)) => self.shared.report_wait(wait),
             }
+            if matches!(self.shared.core.lock().phase, Phase::Deposed(_)) {
+                return;
+            }
 
             let again = tokio::select! {
                 biased;
@@ -144,8 +152,14 @@ impl<'a> Recovery<'a> {
         self.stages.extend(to_ask.iter().map(|url| (url.clone(), Stage::Inquiring)));
 
         let accepted = self.shared.accepted_loss();
-        let decision = decide(&self.settings, &cluster, waited, accepted)
-            .map_err(|wait| explain(wait, followers, Some(&cluster), &self.mismatches));
+        let decision = self.check_rivals(&cluster).and_then(|()| {
+            let adoption = decide(&self.settings, &cluster, waited, accepted)
+                .map_err(|wait| explain(wait, followers, Some(&cluster), &self.mismatches))?;
+            if let Some(file) = &self.shared.settings.file {
+                file.check(&adoption, self.shared.settings.restore.is_some())?;
+            }
+            Ok(adoption)
+        });
         let Ok(adoption) = &decision else { return (Some(decision), to_ask) };
 
         // Any id makes a directory reject that was exchanged for a foreign one since its answer.
@@ -209,11 +223,11 @@ impl<'a> Recovery<'a> {
             }
             Some(from) => Err(format!(
                 "RESTORE_FROM names a backup with sha256 {wanted}, but this cluster began from another one, {from}: nothing \
-                 was changed; leave RESTORE_FROM out, or start all followers blank: restarted, and with an empty DATA_DIR if they have one"
+                 was changed; leave RESTORE_FROM out, or start all followers blank: stopped, emptied and started again"
             )),
             None => Err(
                 "RESTORE_FROM begins a new cluster, and the followers hold data already: nothing was changed; leave \
-                 RESTORE_FROM out, or start all followers blank: restarted, and with an empty DATA_DIR if they have one"
+                 RESTORE_FROM out, or start all followers blank: stopped, emptied and started again"
                     .to_owned(),
             ),
         }

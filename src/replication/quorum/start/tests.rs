@@ -125,6 +125,7 @@ async fn a_recovering_leader_reports_its_followers() {
         directory: None,
         ages: AgeReport::default(),
         graces: None,
+        heard: None,
         status: Success::Success,
         node_id: format!("f{n}"),
         incarnation: incarnation(n),
@@ -146,7 +147,7 @@ async fn a_recovering_leader_reports_its_followers() {
         // Outbid: from here on it is another epoch.
         (3, refused(RefusalReason::StaleEpoch, Some(higher))),
     ] {
-        recovery.answered((url(n), epoch, answer)).unwrap();
+        recovery.answered(ask::Asked { url: url(n), epoch, at: Instant::now(), result: answer }).unwrap();
     }
     let promised = (NodeState::CatchingUp, Some("f0".to_owned()), None);
     let answered = (NodeState::CatchingUp, None, None);

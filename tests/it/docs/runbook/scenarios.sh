@@ -360,11 +360,11 @@ quorum() {
 
 turn_disks_on() {
   at 4 configure DURABILITY=memory
-  at '1 2 3' configure DATA_DIR=
+  at '1 2 3' configure DATA_DIR=:memory:
   at '4 1 2 3' restart
   at '1 2 3' inside rm -r /var/lib/quorate/data
   at '1 2 3' configure DATA_DIR=/var/lib/quorate/data
-  at 4 configure DURABILITY=disk
+  at 4 configure DURABILITY=disk DATA_DIR=
   at '1 2 3 4' restart
   at 4 shows 'up with a disk: 3. Writes wait for the disks'
   works '4 1 2 3'

@@ -33,6 +33,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
     let mut promote = Command::new(PROGRAM);
     promote.args(["promote", "--url", &follower, "--port", &durable.leader().addr().port().to_string()]);
     // As in a follower's container.
+    let directory = durable.directory(2);
     let of_follower = [
         ("ROLE", "follower"),
         ("PORT", "1"),
@@ -40,6 +41,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
         ("NODE_ID_IF_UNSET", "f2"),
         ("WRITE_QUORUM", "1"),
         ("CLUSTER_TOKEN", TOKEN),
+        ("DATA_DIR", directory.to_str().unwrap()),
     ];
     let _promoted =
         Guard(promote.env_clear().envs(of_follower).stderr(Stdio::null()).process_group(0).spawn().unwrap());
@@ -47,6 +49,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
     let health = durable.leader().health();
     assert_eq!((&health["write_quorum"], &health["durability"]["default"]), (&3.into(), &"disk".into()));
     assert_ne!(health["node_id"].as_str().unwrap(), "f2");
+    assert!(directory.join("leader.json").exists());
     durable.leader().write("", "b", 1);
     assert_eq!(durable.cluster.converged(&[0, 1, 2, 3]).len(), 2);
 }

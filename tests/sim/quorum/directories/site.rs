@@ -148,7 +148,7 @@ impl Site {
             max_delay: Duration::ZERO,
             recovery_wait: RECOVERY_WAIT,
         };
-        let settings = LeaderSettings { leader, limits: limits(), restore: None };
+        let settings = LeaderSettings { leader, limits: limits(), restore: None, file: None };
         Leader {
             quorum: Quorum::start_leader(settings, Durability::Disk, MemoryConfig::UNLIMITED, None, env),
             followers,

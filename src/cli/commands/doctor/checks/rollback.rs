@@ -10,7 +10,8 @@ const NEWEST: &str = env!("CARGO_PKG_VERSION");
 /// Checks the value of `--rollback-to`. Nothing stands in the way of a release from the future, so a typo
 /// would pass for safe.
 pub(in super::super) fn parse_target(text: &str) -> Result<String, String> {
-    let is_release = text.split('.').count() == 3 && text.split('.').all(|number| number.parse::<u64>().is_ok());
+    let is_release =
+        text.split('.').count() == 3 && text.split('.').all(|number| number.parse::<u64>().is_ok());
     if !is_release || release_order(text) > release_order(NEWEST) {
         return Err(format!("give a release up to {NEWEST}, such as {OLDEST}"));
     }
@@ -70,9 +71,12 @@ pub(super) fn rollback(survey: &Survey, target: Option<&str>) -> Check {
         return Check::new("rollback", None, vec![Finding::new(Level::Bad, detail, advice)]);
     }
 
-    let findings = obstacles.iter().filter(|obstacle| release_order(obstacle.needs) > release_order(target)).map(|obstacle| {
-        let detail = format!("not safe to {target}: {}", obstacle.reason);
-        obstacle.node.into_iter().fold(Finding::new(Level::Bad, detail, obstacle.advice), Finding::at)
-    });
+    let findings = obstacles
+        .iter()
+        .filter(|obstacle| release_order(obstacle.needs) > release_order(target))
+        .map(|obstacle| {
+            let detail = format!("not safe to {target}: {}", obstacle.reason);
+            obstacle.node.into_iter().fold(Finding::new(Level::Bad, detail, obstacle.advice), Finding::at)
+        });
     Check::new("rollback", Some(format!("safe to {target}")), findings.collect())
 }

@@ -51,7 +51,7 @@ pub(super) fn network(survey: &Survey) -> Check {
 pub(super) fn sync(survey: &Survey) -> Check {
     let (times, mut findings) = gather(survey, |own| {
         if !own.health.has_disk() {
-            let advice = "Set DATA_DIR on the followers (quorate cluster: --data), or a stop of all nodes loses all data.";
+            let advice = "Give the followers a directory as DATA_DIR, or a stop of all nodes loses all data.";
             let finding = Finding::new(Level::Warn, "in memory only", advice);
             return if own.health.role == "leader" { Ok(None) } else { Err(finding) };
         }

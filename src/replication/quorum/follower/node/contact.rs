@@ -1,13 +1,28 @@
-//! Whether this follower still learns of every final change, which its watches depend on.
+//! Whether this follower still learns of every final change, which its watches depend on, and from whom.
+
+use std::time::Duration;
 
 use super::FollowerNode;
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::watch::ContactMonitor;
 use crate::store::Version;
-use crate::wire::{Addressee, PeekReply, PeekRequest, PeerError, PeerPath, RefusalReason, call};
+use crate::wire::{Addressee, HeardLeader, PeekReply, PeekRequest, PeerError, PeerPath, RefusalReason, call};
+
+/// A leader that was heard within this time may be at work.
+const RECENT: Duration = Duration::from_secs(1);
 
 impl FollowerNode {
+    /// The leader, if it was heard recently. Where heartbeats are rare, that means two of them.
+    pub(super) fn heard_leader(&self) -> Option<HeardLeader> {
+        let core = self.core.lock();
+        let silence = core.last_contact?.elapsed();
+        if silence >= RECENT.max(2 * self.limits.heartbeat_interval) {
+            return None;
+        }
+        Some(HeardLeader { url: core.follower.leader()?.clone(), ms_ago: silence.as_millis() as u64 + 1 })
+    }
+
     /// Ends the watches whenever this follower is out of touch, until the node stops.
     pub(crate) async fn monitor_contact(&self) {
         let mut monitor = ContactMonitor::new(self.watches.clone(), self.limits.down_after());

@@ -170,7 +170,7 @@ impl FollowerNode {
 
         // An inquiry has promised nothing, so there is nothing to fsync.
         if is_inquiry {
-            return Ok(encode(&reply));
+            return Ok(encode(&PromiseReply { heard: self.heard_leader(), ..reply }));
         }
 
         // The new leader takes over the expiry of keys. Only the graces from the epoch of the data count: the
