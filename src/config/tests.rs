@@ -455,12 +455,13 @@ fn paths_that_another_tool_was_to_interpret_are_rejected_or_named() {
         let warnings = paths::check(&raw, &mut errors);
         (errors.errors.len(), warnings.len())
     };
-    for (name, role, ignored_by) in [("DATA_DIR", "follower", "leader"), ("BACKUP_DIR", "leader", "follower")]
-    {
+    assert_eq!(check("follower", "BACKUP_DIR", "s3://bucket/x"), (0, 0), "a follower writes no backups");
+    assert_eq!(check("follower", "DATA_DIR", ":memory:"), (0, 0));
+    for (name, role) in [("DATA_DIR", "follower"), ("DATA_DIR", "leader"), ("BACKUP_DIR", "leader")] {
         for path in
             ["s3://bucket/x", "volume # remark", "~/data", "$HOME/x", "/a/${B}", "$(pwd)/x", "/a/{{ b }}"]
         {
-            assert_eq!((check(role, name, path), check(ignored_by, name, path)), ((1, 0), (0, 0)), "{path}");
+            assert_eq!(check(role, name, path), (1, 0), "{path}");
         }
         for path in ["host:/a", "remote:bucket", "%h/a", "/a/$b", "/a/*", "`pwd`", "\"/a", "C:\\a", "<path>"]
         {

@@ -210,7 +210,7 @@ fn help_and_version_are_no_errors_and_help_names_every_setting() {
 #[test]
 fn a_node_stops_in_order_on_sigterm_and_sigint() {
     for signal in [Signal::TERM, Signal::INT] {
-        let env = [("ROLE", "follower"), ("PORT", "0"), ("LOG", "info")];
+        let env = [("ROLE", "follower"), ("PORT", "0"), ("LOG", "info"), ("DATA_DIR", ":memory:")];
         let mut child = quorate(&["serve"], &env).stderr(Stdio::piped()).spawn().unwrap();
         let mut log = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
         let listening = log.find(|line| line.contains("listening on http://127.0.0.1:"));

@@ -131,7 +131,12 @@ fn a_node_serves_without_its_service_manager_and_warns() {
     let directory = tempfile::tempdir().unwrap();
     let held = Port::take();
     let (missing, port) = (directory.path().join("missing"), held.number.to_string());
-    let env = [("ROLE", "follower"), ("PORT", &port), ("NOTIFY_SOCKET", missing.to_str().unwrap())];
+    let env = [
+        ("ROLE", "follower"),
+        ("PORT", &port),
+        ("DATA_DIR", ":memory:"),
+        ("NOTIFY_SOCKET", missing.to_str().unwrap()),
+    ];
     let mut child = quorate(&["serve"], &env).stderr(Stdio::piped()).spawn().unwrap();
     let url = format!("http://127.0.0.1:{port}");
     let serves = wait_until(|| run(&["health", "--url", &url], &[]).0 == 0);

@@ -59,7 +59,13 @@ fn a_fallback_variable_counts_only_without_the_settings_own() {
 /// Keeps out a cluster that runs with another quorum than its operator believes.
 #[test]
 fn a_setting_that_nobody_knows_is_named_with_the_nearest() {
-    let env = [("ROLE", "follower"), ("PORT", "0"), ("WRITE_QOURUM", "2"), ("CLUSTER_TOKEN", "hunter2")];
+    let env = [
+        ("ROLE", "follower"),
+        ("PORT", "0"),
+        ("WRITE_QOURUM", "2"),
+        ("CLUSTER_TOKEN", "hunter2"),
+        ("DATA_DIR", ":memory:"),
+    ];
     let mut child = quorate(&["serve"], &env).stderr(Stdio::piped()).spawn().unwrap();
     let mut log = BufReader::new(child.stderr.take().unwrap()).lines().map_while(Result::ok);
     let mut seen = Vec::new();

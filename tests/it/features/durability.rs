@@ -284,18 +284,8 @@ fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
 #[test]
 fn too_few_disks_for_a_restart_without_an_operator_are_reported() {
     let mut durable = Durable::new(3, 1, &[]);
-    durable.cluster.nodes[3].set("DATA_DIR", "");
+    durable.cluster.nodes[3].set("DATA_DIR", ":memory:");
     durable.start_all();
     let detail = durable.leader().health()["writes"]["detail"].to_string();
     assert!(detail.contains("would need an operator unless 3 have one"), "{detail}");
-}
-
-#[test]
-fn a_leader_says_that_it_needs_no_directory() {
-    let mut durable = Durable::new(1, 1, &[]);
-    let directory = durable.directory(0);
-    durable.cluster.nodes[0].set("DATA_DIR", &directory.to_string_lossy());
-    durable.start_all();
-    durable.leader().wait_for_log("a leader needs no disk");
-    assert!(!directory.exists());
 }

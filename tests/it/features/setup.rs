@@ -109,7 +109,7 @@ fn a_node_that_joins_under_a_name_in_use_blames_the_name() {
 
 /// Keeps out a container that silently kept its data next to its volume.
 #[test]
-fn a_member_without_data_dir_warns_where_its_data_is() {
+fn a_node_without_data_dir_warns_where_its_data_is() {
     let directory = tempfile::tempdir().unwrap();
     let warning = |settings: &[(&str, &str)]| {
         let mut serve = quorate(&["serve"], &[settings, &[("PORT", "0"), ("NODE_ID", "n")]].concat());
@@ -126,5 +126,5 @@ fn a_member_without_data_dir_warns_where_its_data_is() {
     assert!(line.contains(path.to_str().unwrap()), "{line}");
 
     assert_eq!(warning(&[("MODE", "raft"), ("DATA_DIR", "given")]), None);
-    assert_eq!(warning(&[("ROLE", "follower")]), None);
+    assert_eq!(warning(&[("ROLE", "follower"), ("DATA_DIR", ":memory:")]), None);
 }

@@ -7,7 +7,7 @@ use crate::support::command::{exit_code, quorate, run};
 use crate::support::durable::Durable;
 use crate::support::files::Folder;
 use crate::support::local::LocalCluster;
-use crate::support::processes::{Cluster, Port};
+use crate::support::processes::{Cluster, Port, until};
 
 #[test]
 fn a_kill_of_all_nodes_loses_no_write_and_repeats_no_version() {
@@ -35,7 +35,11 @@ fn a_kill_of_all_nodes_loses_no_write_and_repeats_no_version() {
 
 #[test]
 fn followers_without_a_directory_need_memory_as_the_leaders_durability() {
-    let cluster = Cluster::start(1, 1, &[("DURABILITY", "")]);
+    let mut cluster = Cluster::start(1, 1, &[]);
+    cluster.kill(&[0]);
+    cluster.nodes[0].set("DURABILITY", "");
+    cluster.restart(&[0]);
+    until("it serves reads", || cluster.nodes[0].data());
     let rejected = cluster.nodes[0].try_write("", "k", 1);
     assert_eq!(rejected.status, 503, "{rejected:?}");
     assert!(rejected.body["message"].as_str().unwrap().contains("DURABILITY=memory"), "{rejected:?}");

@@ -120,6 +120,9 @@ fn members_that_are_removed_or_get_no_entries_end_their_watches() {
 fn a_deposed_leader_ends_its_watches() {
     let mut cluster = Cluster::start(1, 1, &[]);
     let next = cluster.add_leader(&[1], 1);
+    // Followers object to a second leader only if it has another address.
+    let advertise = cluster.nodes[0].url();
+    cluster.nodes[next].set("ADVERTISE", &advertise);
     let (old, new) = cluster.nodes.split_at_mut(next);
     expect_ends(&[(&old[0], &["deposed"])], || new[0].start());
 }
