@@ -69,7 +69,7 @@ settings! {
     }
 
     "Names and connections" {
-        node_id NODE_ID = "", "follower1", "the node's name in responses and logs; <role>-<port> or node-<port> if not set. Each raft member needs its own";
+        node_id NODE_ID = "", "follower1", "the node's name in responses and logs; <role>-<port> or node-<port> if not set. Each raft member needs its own, and so do nodes that share a working directory";
         server_id SERVER_ID = "", "follower1", "another name for NODE_ID";
         cluster_name CLUSTER_NAME = "", "orders-prod", "the same name on all nodes of a cluster, of up to 255 characters; it keeps an empty node out of any other";
         advertise_client ADVERTISE_CLIENT = "", "https://store.example.org/node1", "URL at which clients reach this node, for 421 responses and links; it may have https and a path. ADVERTISE if not set";

@@ -4,7 +4,7 @@
 //! look like the current one. Only a leader that remembers can tell. The file holds no data: without it, a
 //! leader adopts what its followers hold, so any machine can replace this one.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +16,13 @@ use super::recovery::Wait;
 use super::recovery::decide::Adoption;
 use crate::replication::status::Obstacle;
 use crate::replication::status::advice::force_recovery;
-use crate::replication::storage::{Directory, OpenError, create_folder, fsync};
+use crate::replication::storage::{Directory, OpenError, create_folder, fsync, lock};
 use crate::store::NewerFormat;
 use crate::wire::Origin;
 
 const FILE: &str = "leader.json";
 const NEW_FILE: &str = "leader.json.new";
+const LOCK_FILE: &str = "leader.lock";
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -33,10 +34,11 @@ struct Contents {
 
 /// A leader's file, and what it says. Cheap to clone.
 ///
-/// It takes no lock on the directory, because a promoted leader shares that with a follower.
+/// The lock is not that of a follower's data, because a promoted leader shares its directory with one.
 #[derive(Clone, Debug)]
 pub struct LeaderFile {
     directory: Directory,
+    _lock: Arc<File>,
     /// `None` while there is no file.
     served: Arc<Mutex<Option<Origin>>>,
 }
@@ -47,17 +49,14 @@ impl LeaderFile {
         let unusable = |error| OpenError::Folder { folder: folder.to_owned(), error }.to_string();
         create_folder(folder).map_err(unusable)?;
         let directory = Directory::open(folder).map_err(unusable)?;
+        let lock = lock(folder, LOCK_FILE).map_err(|error| error.to_string())?;
 
         let served = match fs::read(folder.join(FILE)) {
             Ok(bytes) => Some(parse(&bytes)?),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                // A leader that cannot write its file must find that out before it asks for promises.
-                directory.create(NEW_FILE).and_then(|_| directory.remove(NEW_FILE)).map_err(unusable)?;
-                None
-            }
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(unusable(error)),
         };
-        Ok(LeaderFile { directory, served: Arc::new(Mutex::new(served)) })
+        Ok(LeaderFile { directory, _lock: Arc::new(lock), served: Arc::new(Mutex::new(served)) })
     }
 
     /// For messages.
@@ -106,7 +105,8 @@ impl LeaderFile {
         );
         let advice = format!(
             "Start the followers that have that data, on their directories. If it is permanently lost, start this \
-             leader with RESTORE_FROM and empty followers; or, to go on with what they hold, {}",
+             leader with RESTORE_FROM and empty followers. If what they hold is right, delete that file and restart \
+             this leader. To go on without what is missing, {}",
             force_recovery(adoption.data_epoch)
         );
         Err(Wait {
@@ -160,6 +160,9 @@ mod tests {
         assert!(file.lacks(origin));
         file.save(origin).unwrap();
         assert_eq!(fs::read_to_string(file.path()).unwrap(), FIXTURE);
+        assert!(LeaderFile::open(folder.path()).unwrap_err().contains("in use"));
+
+        drop(file);
         assert!(!LeaderFile::open(folder.path()).unwrap().lacks(origin));
     }
 

@@ -62,7 +62,7 @@ pub(crate) use directory::Directory;
 pub use error::OpenError;
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
 pub use open::Opened;
-pub(crate) use open::{Contents, create_folder, exists, open, open_unchanged};
+pub(crate) use open::{Contents, create_folder, exists, lock, open, open_unchanged};
 pub(crate) use records::{Facts, FoundedOn, Founding, Identity, LogPosition, LogRow, VoteRecord};
 pub(crate) use request::Done;
 use request::Request;

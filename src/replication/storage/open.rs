@@ -115,7 +115,7 @@ fn load(
     }
     let directory = Directory::open(folder).map_err(system)?;
     // SQLite locks only its own file. This lock covers the mark and the snapshots too.
-    let lock = lock(folder)?;
+    let lock = lock(folder, LOCK_FILE)?;
     let (database, mark) = (folder.join(name), folder.join(MARK_FILE));
     let other = database_file(if mode == Mode::Raft { Mode::Quorum } else { Mode::Raft });
     if folder.join(other).exists() {
@@ -189,9 +189,10 @@ pub(super) fn open_with_pages(folder: &Path, pages_max: u32) -> Result<Opened, O
     Ok(opened)
 }
 
-fn lock(folder: &Path) -> Result<File, OpenError> {
+/// Locks the file of this name, for as long as the result is kept.
+pub(crate) fn lock(folder: &Path, name: &str) -> Result<File, OpenError> {
     let system = |error| OpenError::Folder { folder: folder.to_owned(), error };
-    let lock = private_file().create(true).truncate(false).open(folder.join(LOCK_FILE)).map_err(system)?;
+    let lock = private_file().create(true).truncate(false).open(folder.join(name)).map_err(system)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(OpenError::InUse { folder: folder.to_owned() }),
