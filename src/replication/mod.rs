@@ -393,6 +393,14 @@ impl Replication {
         }
     }
 
+    /// The same, once this node has caught up and, in raft mode, has replaced any predecessor.
+    pub(crate) async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        match self {
+            Replication::Quorum(quorum) => quorum.ready_in_sync(deadline).await,
+            Replication::Raft(raft) => raft.ready_in_sync(deadline).await,
+        }
+    }
+
     /// Returns `Ok` if this node would accept a write now, as far as it decides that itself; else the reason.
     pub(crate) fn takes_writes(&self) -> Result<(), Unavailable> {
         match self {
@@ -442,7 +450,7 @@ impl Replication {
     pub(crate) fn members(&self) -> Result<Vec<MemberView>, Unavailable> {
         match self {
             Replication::Quorum(_) => Err(fixed()),
-            Replication::Raft(raft) => Ok(raft.members()),
+            Replication::Raft(raft) => raft.current_members(),
         }
     }
 

@@ -98,6 +98,9 @@ pub enum ModeStatus {
         snapshots_begun: u64,
         /// Bytes of entries that are kept for followers that lag.
         backlog_bytes: usize,
+        /// Under `DURABILITY=disk`: the URLs of the followers that are up, but have no disk. No default write
+        /// can count on them.
+        without_disk: Vec<String>,
         /// A leader that starts: what it waits for.
         recovery: Option<RecoveryStatus>,
     },
@@ -320,6 +323,7 @@ pub(crate) fn led(write_quorum: usize, followers: &[NodeState]) -> ClusterView {
             delays: DelayStatus::default(),
             snapshots: 0,
             snapshots_begun: 0,
+            without_disk: Vec::new(),
             backlog_bytes: 0,
             recovery: None,
         },

@@ -12,6 +12,9 @@ mod json_text;
 #[expect(unreachable_pub, reason = "the simulation has it too")]
 #[path = "../sim/linearizability.rs"]
 mod linearizability;
+#[expect(unreachable_pub, reason = "the simulation has it too")]
+#[path = "../operator.rs"]
+mod operator;
 mod released;
 mod security;
 mod support;

@@ -12,6 +12,7 @@
 mod disk;
 mod expiry;
 mod folder;
+mod gate;
 mod hashes;
 mod intents;
 #[path = "../json_text.rs"]
@@ -19,6 +20,8 @@ mod json_text;
 mod key_history;
 mod linearizability;
 mod network;
+#[path = "../operator.rs"]
+mod operator;
 mod partition;
 mod past;
 mod quorum;

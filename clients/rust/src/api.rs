@@ -42,6 +42,7 @@ pub struct Health {
     pub leader_id: Option<String>,
     /// Absent until the node has joined.
     pub cluster_id: Option<String>,
+    pub history_id: Option<String>,
     /// Another cluster that it has contact with.
     pub foreign_cluster: Option<String>,
     pub commit_index: Option<u64>,

@@ -29,7 +29,8 @@ pub(crate) struct StatusArgs {
 
 pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     let client = args.target.client()?;
-    let (mut url, mut answer, mut health) = best_informed(&args.target).await?;
+    let (mut url, mut answer, mut health) =
+        best_informed(&args.target, first_health(&args.target).await?).await;
     // A follower knows where its leader is. If that one does not answer, the follower's own view is shown.
     if let Some(leader) = health.leader.clone() {
         match reach(&client, health.leader_client_url.as_deref(), &leader, Health::is_leader).await {
@@ -59,17 +60,20 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), CliError> {
     print(&(describe(&url, &health, &own) + &name.unwrap_or_default() + &versions(all)))
 }
 
-/// The first node that responds. If it knows of no leader, as an empty one does, then a listed node that does.
-async fn best_informed(target: &Target) -> Result<Reached, CliError> {
-    let knows_leader = |(_, _, health): &Reached| health.is_leader() || health.leader.is_some();
-    let first = first_health(target).await?;
-    if knows_leader(&first) {
-        return Ok(first);
+/// The `first` node that has responded. If it knows of no leader, as an empty one does, then a listed node that
+/// does, or else one that has been a member: only that can tell what the cluster lacks.
+pub(super) async fn best_informed(target: &Target, first: Reached) -> Reached {
+    let knows_leader = |health: &Health| health.is_leader() || health.leader.is_some();
+    if knows_leader(&first.2) {
+        return first;
     }
+
     // Those before it have failed already.
     let later = target.each_node().into_iter().skip_while(|node| !node.urls.contains(&first.0)).skip(1);
     let others = join_all(later.map(async |node| timeout(DOUBTFUL_WAIT, first_health(&node)).await)).await;
-    Ok(others.into_iter().flatten().flatten().find(knows_leader).unwrap_or(first))
+    let rank = |(.., health): &Reached| (knows_leader(health), health.status != "recovering", health.term);
+    let better = |best, other| if rank(&other) > rank(&best) { other } else { best };
+    others.into_iter().flatten().flatten().fold(first, better)
 }
 
 /// A line for each version of the program, with the nodes that run it.
@@ -91,7 +95,7 @@ fn or_dash(text: &str) -> String {
 }
 
 /// The address at which a node has responded, its response, and the fields of that.
-type Reached = (BaseUrl, Response, Health);
+pub(super) type Reached = (BaseUrl, Response, Health);
 
 /// The health of the first node that responds. Fails if it tells no details.
 pub(super) async fn first_health(target: &Target) -> Result<Reached, CliError> {

@@ -468,6 +468,12 @@ impl Quorum {
         }
     }
 
+    /// The same, once it has caught up.
+    pub async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        self.ready()?;
+        self.catch_up(deadline).await
+    }
+
     /// Returns `Ok` if the leader would accept a write now, and else the reason. A follower never accepts any, and returns `Ok`.
     pub(crate) fn takes_writes(&self) -> Result<(), Unavailable> {
         match &*self.0 {

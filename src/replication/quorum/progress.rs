@@ -286,6 +286,8 @@ impl Progress {
 
     /// Records that it refuses heartbeats or promises, so it cannot be used. Returns whether that is new.
     pub(crate) fn mark_unusable(&mut self, problem: String) -> bool {
+        // It has responded, so nobody must take it for dead, and replace it: it may have the only copy of a write.
+        self.missed = 0;
         let was_reachable = self.went_down();
         // `||` skips its right side, so the call that must always run is on the left.
         self.set_problem(problem) || was_reachable

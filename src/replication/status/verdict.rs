@@ -103,8 +103,10 @@ pub(crate) struct RestartAdvice {
 
 /// The nodes that a write depends on, counted.
 struct Census {
-    /// Followers in quorum mode; in raft mode all voters.
+    /// The followers that a default write can count on; in raft mode all voters.
     members: usize,
+    /// The further followers, which lack the disk for it.
+    without_disk: usize,
     /// The number of them that are up.
     up: usize,
     /// The number of them that a write needs.
@@ -119,12 +121,13 @@ impl Census {
             return None;
         }
         let is_raft = matches!(status.mode, ModeStatus::Member(_));
-        let members = status.nodes.iter().filter(|node| counts(node, is_raft));
+        let members = status.nodes.iter().filter(|node| counts(node, is_raft) && !status.lacks_disk(node));
+        let without_disk = status.nodes.iter().filter(|node| status.lacks_disk(node)).count();
         let up = members.clone().filter(|node| node.state == NodeState::Up).count();
         let members = members.count();
         // In raft mode the quorum is given in followers, and the leader is one of those that vote.
         let needed = status.write_quorum.unwrap_or(members / 2) + usize::from(is_raft);
-        Some(Census { members, up, needed, is_raft })
+        Some(Census { members, without_disk, up, needed, is_raft })
     }
 
     /// Returns true if a majority of the raft voters is up. It has every acknowledged write, and can change the
@@ -135,7 +138,8 @@ impl Census {
 
     /// What a write needs, and how many more failures it survives.
     fn availability(&self) -> String {
-        let Census { members, up, needed, is_raft } = *self;
+        let Census { members, without_disk, up, needed, is_raft } = *self;
+        let kind = if without_disk > 0 { " with a disk" } else { "" };
         let noun = if is_raft { "member" } else { "follower" };
         let plural = if members == 1 { "" } else { "s" };
         let are = if up == 1 { "is" } else { "are" };
@@ -145,12 +149,12 @@ impl Census {
             Some(1) => "writes continue if one more fails".to_owned(),
             Some(spare) => format!("writes continue if up to {spare} more fail"),
         };
-        format!("A write needs {needed} of {members} {noun}{plural}; {up} {are} up: {spare}.")
+        format!("A write needs {needed} of {members} {noun}{plural}{kind}; {up} {are} up: {spare}.")
     }
 
     /// The further losses that every acknowledged write survives. The nodes that are missing may be the very ones that had it.
     fn durability(&self) -> String {
-        let Census { members, up, needed, is_raft } = *self;
+        let Census { members, up, needed, is_raft, .. } = *self;
         // In raft mode the rest must still be a majority.
         let promised = if is_raft { (needed - 1).min((members - 1) / 2) } else { needed };
         let more = if up < members { " more" } else { "" };
@@ -216,7 +220,8 @@ impl ClusterView {
                 let detail = "The leader cannot reach a majority of the members.".to_owned();
                 return Writes::new(Stopped, REJECTED, detail, Some(majority_advice(evidence)));
             }
-            Some(Unavailable { reason: Reason::NoQuorum | Reason::FollowersDown, .. }) if is_short => {}
+            Some(Unavailable { reason: Reason::NoQuorum | Reason::FollowersDown, .. })
+                if is_short && census.without_disk == 0 => {}
             Some(Unavailable { message, .. }) => {
                 let advice = "If this lasts, see the leader's log.".to_owned();
                 return Writes::new(Stopped, REJECTED, sentence(message), Some(advice));
@@ -320,6 +325,10 @@ impl ClusterView {
         )
     }
 
+    fn lacks_disk(&self, node: &NodeView) -> bool {
+        matches!(&self.mode, ModeStatus::Leader { without_disk, .. } if without_disk.contains(&node.url))
+    }
+
     fn down(&self) -> impl Iterator<Item = &NodeView> {
         self.followers().filter(|node| node.state == NodeState::Down)
     }
@@ -373,7 +382,8 @@ impl ClusterView {
             _ => "one",
         };
         // With fewer followers, a restarted leader would wait for the missing ones.
-        let may_restart = census.up >= census.needed.max(recovery_quorum(census.members, census.needed));
+        let recovery_quorum = recovery_quorum(census.members + census.without_disk, census.needed);
+        let may_restart = census.up >= census.needed && census.up + census.without_disk >= recovery_quorum;
         let remedy = match may_restart {
             true => "restart the leader with an empty follower in its place in FOLLOWERS",
             false => "start an empty follower at its address",
@@ -392,12 +402,12 @@ impl ClusterView {
 
     /// The advice on restarting a node now. `None` if this status cannot tell, because another node leads.
     pub(crate) fn restart_advice(&self, node: &NodeView) -> Option<RestartAdvice> {
-        let Census { members, up, needed, is_raft } = Census::of(self)?;
+        let Census { members, up, needed, is_raft, .. } = Census::of(self)?;
         let advice = |is_safe, why: String| Some(RestartAdvice { is_safe, why });
         if node.state == NodeState::Down {
             return advice(true, "it is down already".to_owned());
         }
-        if !counts(node, is_raft) {
+        if !counts(node, is_raft) || self.lacks_disk(node) {
             return match node.role {
                 Role::Leader => advice(false, "writes stop until it is back and has recovered".to_owned()),
                 _ => advice(true, "no write depends on it".to_owned()),
@@ -488,7 +498,8 @@ mod tests {
 
     #[test]
     fn a_raft_majority_has_every_acknowledged_write() {
-        let durability = |up, needed, members| Census { members, up, needed, is_raft: true }.durability();
+        let durability =
+            |up, needed, members| Census { members, without_disk: 0, up, needed, is_raft: true }.durability();
         for (up, needed, members) in [(2, 2, 3), (2, 3, 3), (2, 2, 2), (3, 3, 4), (3, 3, 5)] {
             assert!(durability(up, needed, members).contains("are safe:"), "{up} of {members}");
         }

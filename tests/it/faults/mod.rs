@@ -15,6 +15,7 @@ mod logs;
 mod lost_directories;
 mod lost_files;
 mod old_claims;
+mod operated;
 pub(crate) mod partitions;
 pub(crate) mod repeats;
 pub(crate) mod shutdown;

@@ -85,10 +85,9 @@ fn two_raft_members_are_replaced_by_nodes_with_new_names() {
         members.kill(&[dead]);
         says(&members.nodes[0], "/writes/advice", &format!("Start or reconnect n{dead}."));
         members.restart(&[successor]);
-        members.wait_voters(4);
+        says(&members.nodes[successor], "/message", "stays a learner");
         let url = members.nodes[successor].url();
         let report = prints("quorate doctor", &url, &format!("If n{dead} will not return"));
-        assert_once(&report, "members remove");
         let (code, output) = type_in(between(&report, "will not return, run `", "`"), &url);
         assert_eq!(code, 0, "{output}");
         members.wait_voters(3);

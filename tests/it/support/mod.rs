@@ -26,5 +26,6 @@ mod size;
 pub(crate) mod slow_links;
 pub(crate) mod terminal;
 pub(crate) mod turns;
+pub(crate) mod writers;
 
 pub(crate) use size::size;

@@ -7,6 +7,7 @@
 //! - No version is given twice, and no running leader is deposed.
 //! - Replacing one of three or more followers, and taking a change back, need no accepted loss.
 
+mod operated;
 mod site;
 
 use std::cmp::Reverse;

@@ -10,6 +10,7 @@ mod handovers;
 mod intents;
 mod joining;
 mod moving;
+mod operated;
 mod partial;
 mod swaps;
 

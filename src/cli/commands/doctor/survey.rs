@@ -9,7 +9,7 @@ use futures::future::join_all;
 use quorate_client::api::{Details, Health, Member, Status};
 
 use crate::cli::CliError;
-use crate::cli::commands::status::{first_health, reach};
+use crate::cli::commands::status::{best_informed, first_health, reach};
 use crate::cli::remote::{self, BaseUrl, Effect, NodeRequest, Target, parse};
 use crate::wire::{HttpClient, Response};
 
@@ -87,7 +87,9 @@ impl Survey {
     /// Fails only if none of the given URLs leads to a node that tells its status.
     pub(super) async fn take(target: &Target) -> Result<Survey, CliError> {
         let client = target.client()?;
-        let (url, response, health) = first_health(target).await?;
+        let first = first_health(target).await?;
+        let first_url = first.0.clone();
+        let (url, response, health) = best_informed(target, first).await;
         let own: Status =
             parse(&remote::ask(&client, &url, &NodeRequest::get("/api/status")).await?, Effect::Read)?;
         // Through this node, because the leader's own addresses may lead nowhere from here.
@@ -101,7 +103,8 @@ impl Survey {
             .unwrap_or(own);
 
         // The URLs before the one that responded have failed already.
-        let later = target.urls.iter().skip_while(|given| **given != url).skip(1);
+        let later =
+            target.urls.iter().skip_while(|given| **given != first_url).filter(|given| **given != url);
         let later = later.map(|url| ask(&client, None, url.as_str(), None));
         let (first, later) =
             futures::join!(Responses::complete(&client, &url, &response, health), join_all(later));

@@ -88,7 +88,7 @@ fn states(api: &Api, status: &ClusterView) -> Vec<(Option<String>, String)> {
 #[utoipa::path(get, path = "/cluster/members", operation_id = "members", tag = "cluster",
     responses(
         (status = 200, description = "The members", body = MembersResponse),
-        (status = 503, description = "`unavailable`: this node runs in quorum mode"),
+        (status = 503, description = "`unavailable`: this node runs in quorum mode, or was removed"),
     ))]
 pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, ApiError> {
     let status = api.informed_status().await;

@@ -543,7 +543,7 @@ struct ReadyResponse<'a> {
 /// An unknown parameter is rejected only if its value is a duration.
 #[utoipa::path(get, path = "/ready", tag = "cluster",
     params(("sync" = Option<String>, Query, description =
-        "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked")),
+        "Wait that long, such as 5s (1m at most), until this node has everything that its leader had when it was asked, and no other voter has its name")),
     responses((status = 200, description = "The node is ready", body = ReadyResponse), ServiceErrors))]
 pub(crate) async fn ready(State(api): State<Arc<Api>>, uri: Uri) -> Result<Response, ApiError> {
     check_ready(&api, &uri).await.map_err(|failure| match failure.reason() {
@@ -569,9 +569,9 @@ async fn check_ready(api: &Api, uri: &Uri) -> Result<(), ApiError> {
         Some(Err(problem)) => return Err(ApiError::invalid(format!("sync: {problem}"))),
         None => None,
     };
-    api.replication.ready()?;
-    if let Some(sync) = sync {
-        Box::pin(api.replication.catch_up(Instant::now() + sync)).await?;
+    match sync {
+        Some(sync) => Box::pin(api.replication.ready_in_sync(Instant::now() + sync)).await?,
+        None => api.replication.ready()?,
     }
     Ok(())
 }
@@ -637,6 +637,7 @@ mod tests {
                 delays: DelayStatus::default(),
                 snapshots: 0,
                 snapshots_begun: 0,
+                without_disk: Vec::new(),
                 recovery: Some(RecoveryStatus {
                     epoch: epoch(0),
                     missing: vec![],

@@ -231,6 +231,9 @@ impl FollowerNode {
     /// Checks that this follower holds a whole store of the epoch that it follows.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
         self.hash_check.check_trusted()?;
+        if let Some(lost) = self.disk.as_ref().and_then(FollowerDisk::lost) {
+            return Err(Unavailable::new(Reason::Overloaded, lost));
+        }
         let core = self.core.lock();
         if core.follower.is_former() && core.follower.is_current() {
             return Err(Unavailable::new(

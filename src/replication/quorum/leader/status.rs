@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::write::serving_bits;
 use super::{Core, Phase, Shared};
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::replication::history::{
     LOG_LINE_BYTES, LOG_PAGE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
@@ -54,6 +54,11 @@ impl Shared {
                     problem: self.problem_of(&core, link).map(str::to_owned),
                 }
             });
+        let without_disk = self.membership.followers.iter().zip(members).filter(|(_, progress)| {
+            self.default_durability() == Durability::Disk
+                && progress.is_serving()
+                && progress.directory().is_none()
+        });
         let wait = self.waits_for(&core);
         ClusterView {
             waits_for: wait.as_ref().map(|wait| wait.why.clone()),
@@ -71,6 +76,7 @@ impl Shared {
                 delays: core.delays.status(),
                 snapshots: members.iter().map(|progress| progress.snapshots()).sum(),
                 snapshots_begun: core.snapshots,
+                without_disk: without_disk.map(|(url, _)| url.to_string()).collect(),
                 recovery: wait.map(|wait| RecoveryStatus {
                     epoch: wait.data_epoch,
                     missing: wait.missing.iter().map(ToString::to_string).collect(),

@@ -14,14 +14,12 @@ use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
 use super::cluster_name;
 use super::upkeep::{Upkeep, remove_replaced};
-use super::{changes, replicas};
+use super::{changes, newcomers, replicas};
 use crate::address::PeerUrl;
 use crate::observe::REPEATED;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
-use crate::replication::status::advice::remove_members;
-use crate::replication::status::{NodeState, NodeView, Role};
 use crate::tasks::Tasks;
 use crate::wire::{NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
 
@@ -116,6 +114,8 @@ impl Admission {
             )
             .map_err(|why| Refusal::new(RefusalReason::InvalidRequest, why))?;
         }
+        let stays_learner =
+            newcomers::obstacle(&self.cluster, &request.node_id).filter(|_| !request.is_replica);
         let is_accepted = leads
             // A removed member must not be admitted again only because no majority could be asked.
             && (!request.was_member || self.cluster.is_member(request.storage_id))
@@ -126,7 +126,7 @@ impl Admission {
             cluster_id: cluster_id.clone(),
             ..Member::default()
         });
-        Ok(JoinReply { cluster_id, is_accepted, is_next, leader })
+        Ok(JoinReply { cluster_id, is_accepted, is_next, leader, stays_learner })
     }
 
     /// Puts a node into the queue, unless it is there already. Returns false if the queue is full.
@@ -207,19 +207,10 @@ async fn admit(cluster: &Cluster, request: JoinRequest) -> Result<(), String> {
     timeout(CATCH_UP_MAX, caught_up(cluster, storage_id))
         .await
         .map_err(|_| "it does not catch up".to_owned())??;
+    newcomers::check_promotion(cluster, &member.node_id).await?;
     changes::promote(cluster, storage_id).await?;
     tracing::info!(member = member.node_id, url = member.url, "a learner became a voter");
-    remove_replaced(cluster).await?;
-    // The new voter may be meant as their successor.
-    let mut down = cluster.followers();
-    down.retain(|node| {
-        node.role == Role::Follower && node.state == NodeState::Down && node.problem.is_some()
-    });
-    let names = Vec::from_iter(down.iter().map(NodeView::name).filter(|name| *name != member.node_id));
-    if let Some(advice) = remove_members(&names) {
-        tracing::warn!("{} has joined, and does not replace {}. {advice}", member.node_id, names.join(", "));
-    }
-    Ok(())
+    remove_replaced(cluster).await
 }
 
 /// Completes when the learner holds nearly all of the leader's log. Fails if it is removed meanwhile, or does not answer.

@@ -199,6 +199,7 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
     for other in asked {
         outcome = match request_admission(cluster, database, &other, url).await {
             Ok(AdmissionState::UnderWay) => return Ok(String::new()),
+            Ok(AdmissionState::HeldBack(why)) => return Ok(why),
             Ok(AdmissionState::Queued) => return Ok("the leader admits other nodes first".to_owned()),
             Ok(AdmissionState::NoLeader) => Some("the cluster has no leader now".to_owned()),
             Err(PeerError::Refused(refusal)) if refusal.reason == RefusalReason::Removed => {
@@ -229,6 +230,8 @@ enum AdmissionState {
     UnderWay,
     /// The leader will do so.
     Queued,
+    /// The leader keeps this node a learner, for this reason.
+    HeldBack(String),
     /// Nobody leads.
     NoLeader,
 }
@@ -264,7 +267,8 @@ async fn request_admission(
             tracing::info!("joining cluster {}", reply.cluster_id);
         }
         if reply.is_accepted {
-            return Ok(if reply.is_next { AdmissionState::UnderWay } else { AdmissionState::Queued });
+            let state = if reply.is_next { AdmissionState::UnderWay } else { AdmissionState::Queued };
+            return Ok(reply.stays_learner.map_or(state, AdmissionState::HeldBack));
         }
         match reply.leader {
             Some(leader) if leader.url != at && leader.url != url => at = leader.url,

@@ -24,6 +24,7 @@
 //! | `discovery` | greets other nodes, to find members that have moved or run twice |
 //! | `joining` | asks to join, on the node that does not belong to the cluster yet |
 //! | `admission` | takes these requests, on the leader |
+//! | `newcomers` | keeps a node that replaces nobody a learner while a voter is down |
 //! | `upkeep` | corrects the list, on the leader: replaced members, dead learners, unfinished changes |
 //! | `replicas` | the rules for read replicas, which stop at step 1 |
 //! | `operator` | adds and removes members on request |
@@ -36,7 +37,7 @@
 //!
 //! A node that comes back with an empty folder is another member, with another storage id. The member whose name and
 //! address it has taken over has lost its data for good, and is removed once the new one votes. Until then it counts
-//! for the majority.
+//! for the majority, and the new one is not ready with `sync`.
 
 mod admission;
 pub(crate) mod bootstrap;
@@ -47,6 +48,7 @@ mod founding;
 mod joining;
 mod majority;
 mod named;
+mod newcomers;
 mod operator;
 pub(super) mod replicas;
 mod status;
@@ -57,5 +59,5 @@ pub(super) use admission::Admission;
 pub(super) use founding::wait_for_founding;
 pub(super) use joining::join;
 pub(super) use operator::{add_member, member_to_change, remove_member};
-pub(super) use status::{check_complete, check_status};
+pub(super) use status::{check_complete, check_not_removed, check_replacement, check_status};
 pub(super) use upkeep::track_addresses;

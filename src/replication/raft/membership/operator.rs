@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Cluster;
 use super::admission::check_name;
-use super::{changes, replicas};
+use super::{changes, newcomers, replicas};
 use crate::address::PeerUrl;
 use crate::replication::outcome::{MemberError, MemberView, Unavailable};
 use crate::replication::raft::cluster::voters::has_joined;
@@ -52,6 +52,9 @@ pub(in super::super) async fn add_member(cluster: &Cluster, url: &str) -> Result
     // Admission checks the name as well, but the operator would then see only a timeout.
     check_name(cluster, &node_id, storage_id, &url).map_err(MemberError::Invalid)?;
     replicas::check_admission(cluster, (storage_id, &node_id), is_replica).map_err(MemberError::Invalid)?;
+    if let Some(why) = newcomers::obstacle(cluster, &node_id).filter(|_| !is_replica) {
+        return Err(MemberError::Failed(format!("joining continues, but {why}")));
+    }
     let joined = async {
         let mut metrics = cluster.core.metrics();
         loop {

@@ -1,6 +1,9 @@
 //! The check that a node belongs to its cluster, before it serves anything.
 
+use openraft::async_runtime::WatchReceiver;
+
 use crate::replication::outcome::Unavailable;
+use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::peers::{Founding, MembershipStatus, Peers};
 use crate::replication::reason::Reason;
 use crate::wire::NO_CLUSTER;
@@ -10,10 +13,8 @@ pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {
     if peers.is_in_cluster() {
         return Ok(());
     }
-    let MembershipStatus { is_removed, founding, waits_for, .. } = peers.status();
-    if is_removed {
-        return Err(removed());
-    }
+    check_not_removed(peers)?;
+    let MembershipStatus { founding, waits_for, .. } = peers.status();
     let message = match founding {
         Founding::Displaced { by } => format!(
             "this node started empty and founded a cluster, but the member at {by} calls it as one of another \
@@ -44,8 +45,31 @@ pub(in super::super) fn check_complete(peers: &Peers) -> Result<(), Unavailable>
     }
     let waits = peers.status().waits_for.map_or_else(String::new, |what| format!(" ({what})"));
     let message =
-        format!("this node is to join its cluster and has not caught up with it yet{waits}: ask another one");
+        format!("this node is to join its cluster and is no full member yet{waits}: ask another one");
     Err(Unavailable::new(Reason::Incomplete, message))
+}
+
+/// Fails while another voter has this node's name. That predecessor counts for the majority, so the cluster
+/// cannot spare a further member yet.
+pub(in super::super) fn check_replacement(cluster: &Cluster) -> Result<(), Unavailable> {
+    let metrics = cluster.core.metrics();
+    let metrics = metrics.borrow_watched();
+    // The next leader may undo a removal that is not committed.
+    let members = &metrics.committed_membership_config;
+    let has_own_name =
+        |id| members.get_node(&id).is_some_and(|member| member.node_id == cluster.settings.node_id);
+    let Some(other) = members.voter_ids().find(|id| *id != metrics.id && has_own_name(*id)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "member {other} has this node's name, and still counts for the majority: wait until the leader has removed \
+         it, or run `quorate members remove {other}`"
+    );
+    Err(Unavailable::new(Reason::NotCaughtUp, message))
+}
+
+pub(in super::super) fn check_not_removed(peers: &Peers) -> Result<(), Unavailable> {
+    if peers.status().is_removed { Err(removed()) } else { Ok(()) }
 }
 
 /// The refusal of a node that was removed.

@@ -70,10 +70,10 @@ impl Upkeep {
         for (id, who) in silent {
             // The time since the last answer is no measure: a new leader has no answers yet, and would remove every learner.
             if self.silent_since.entry(id).or_insert_with(Instant::now).elapsed() > DEAD_LEARNER_AFTER {
+                changes::remove(cluster, id).await?;
                 tracing::warn!(
                     "{who} has not caught up and has been silent for {DEAD_LEARNER_AFTER:?}: removed as a learner"
                 );
-                changes::remove(cluster, id).await?;
                 self.silent_since.remove(&id);
             }
         }
@@ -103,8 +103,8 @@ pub(super) async fn remove_replaced(cluster: &Cluster) -> Result<(), String> {
             is_successor && has_joined && !is_out_of_contact(new.storage_id)
         };
         if members.iter().any(replaces_it) {
-            tracing::info!("the former member {} at {} has been replaced: removed", old.node_id, old.url);
             changes::remove(cluster, old.storage_id).await?;
+            tracing::info!("the former member {} at {} has been replaced: removed", old.node_id, old.url);
         }
     }
     Ok(())

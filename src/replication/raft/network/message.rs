@@ -376,6 +376,9 @@ pub(crate) struct JoinReply {
     /// The node is a member, so the leader sends to it. Before that, it may wait for other nodes to be admitted.
     #[serde(default)]
     pub is_next: bool,
+    /// Why the leader does not let it vote yet, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stays_learner: Option<String>,
     /// The leader, if one is known.
     pub leader: Option<Member>,
 }

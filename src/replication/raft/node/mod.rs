@@ -23,7 +23,9 @@ use super::background::snapshot_repair;
 use super::cluster::poll_until;
 use super::format::unknown::explain_refusal;
 use super::membership::transfer::{resign, transfer_to};
-use super::membership::{add_member, check_complete, remove_member, wait_for_founding};
+use super::membership::{
+    add_member, check_complete, check_not_removed, check_replacement, remove_member, wait_for_founding,
+};
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
@@ -279,6 +281,18 @@ impl Raft {
         self.has_leader()
     }
 
+    /// The same, once this node has caught up with its leader, and any predecessor is removed.
+    pub async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        self.ready()?;
+        self.catch_up(deadline).await?;
+
+        let is_complete = || check_replacement(&self.0.cluster);
+        if is_complete().is_err() {
+            _ = tokio::time::timeout_at(deadline, poll_until(|| is_complete().is_ok())).await;
+        }
+        is_complete()
+    }
+
     /// Returns `Ok` if this node knows a leader that a majority follows, as far as it can tell.
     fn has_leader(&self) -> Result<(), Unavailable> {
         self.0.cluster.check_directory()?;
@@ -370,6 +384,11 @@ impl Raft {
     /// All members, as this node knows them.
     pub fn members(&self) -> Vec<MemberView> {
         self.0.cluster.members()
+    }
+
+    /// The same for a client. The list of a removed node is frozen.
+    pub(crate) fn current_members(&self) -> Result<Vec<MemberView>, Unavailable> {
+        check_not_removed(&self.0.cluster.peers).map(|()| self.members())
     }
 
     /// Returns true under `VOTER=0`.

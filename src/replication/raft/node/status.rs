@@ -121,6 +121,10 @@ impl MemberShared {
         if let Err(unavailable) = check_status(&self.cluster.peers) {
             return Some(unavailable.message);
         }
+        if let MembershipStatus { was_member: false, waits_for: Some(what), .. } = self.cluster.peers.status()
+        {
+            return Some(what);
+        }
         // Checked before problems with other members, because a stalled disk may be the reason why their answers are
         // not handled.
         if let Some(problem) = self.cluster.stalled_disk() {

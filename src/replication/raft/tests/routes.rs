@@ -442,7 +442,13 @@ async fn a_read_joins_only_a_round_that_began_after_it_arrived() {
 async fn a_node_that_joins_shows_nothing_until_it_has_caught_up() {
     let play = Play::outside().await;
     play.peers(|message| {
-        let reply = JoinReply { cluster_id: CLUSTER.into(), is_accepted: true, is_next: true, leader: None };
+        let reply = JoinReply {
+            cluster_id: CLUSTER.into(),
+            is_accepted: true,
+            is_next: true,
+            leader: None,
+            stays_learner: None,
+        };
         (message.path == PeerPath::RaftJoin).then(|| encode(&reply))
     });
     let is_in = |play: &Play| !matches!(&play.raft.ready(), Err(why) if why.reason == Reason::NoCluster);

@@ -1,7 +1,11 @@
 //! `quorate health`: the state of a node as an exit code.
 //!
 //! Of several URLs, any node that passes will do, as for every other request. `--sync` is different: it is the
-//! gate before the next node of a rolling restart is stopped, so no node may stand in for another.
+//! gate before the next node of a rolling restart is stopped, so no node may stand in for another, and
+//! the cluster must be whole (`gate`). With one URL it is a statement about that node, because it is also
+//! Kubernetes' readiness probe, and one dead pod must not make all unready.
+
+mod gate;
 
 use std::time::Duration;
 
@@ -24,7 +28,7 @@ pub(crate) struct HealthArgs {
     /// Check whether the node can do its job now, not only whether it works
     #[arg(long)]
     ready: bool,
-    /// As --ready, but every node of --url must also catch up with its leader within this time, such as 2s (1m at most)
+    /// As --ready, but every node of --url must also catch up with its leader within this time, such as 2s (1m at most). Several nodes must also be of one cluster, whose leader counts every voter or follower as up
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
     sync: Option<Duration>,
     /// Repeat the check for this long while a node is unreachable or unavailable
@@ -42,14 +46,22 @@ pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
     target.timeout.get_or_insert(sync.unwrap_or_default() + TIMEOUT_DEFAULT);
     let nodes = if sync.is_some() { target.each_node() } else { vec![target.clone()] };
 
-    let deadline = Instant::now() + wait.unwrap_or_default();
+    let begun = Instant::now();
+    let deadline = begun + wait.unwrap_or_default();
     let mut is_first = true;
     let (node, outcome) = loop {
         let outcomes = join_all(nodes.iter().map(|node| node.get(path, query()))).await;
         // The first node that fails, or else the first.
         let decisive = nodes.iter().zip(outcomes).min_by_key(|(_, outcome)| failure(outcome).is_none());
         let (node, outcome) = decisive.ok_or_else(|| CliError::Usage("no node is named".into()))?;
-        match failure(&outcome) {
+        let of_cluster = match sync {
+            Some(sync) if nodes.len() > 1 && failure(&outcome).is_none() => {
+                gate::judge(&nodes, begun, Instant::now() + sync).await
+            }
+            _ => Ok(()),
+        };
+
+        match failure(&outcome).or(of_cluster.clone().err()) {
             Some(CliError::Unavailable(reason) | CliError::NoConnection(reason))
                 if Instant::now() < deadline =>
             {
@@ -59,7 +71,7 @@ pub(crate) async fn health(args: HealthArgs) -> Result<(), CliError> {
                 }
                 sleep(PAUSE).await;
             }
-            _ => break (node, outcome),
+            _ => break of_cluster.map(|()| (node, outcome))?,
         }
     };
     let finished = target.finish(&outcome?, Effect::Read, |response| {

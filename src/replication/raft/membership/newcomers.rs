@@ -1,0 +1,48 @@
+//! Keeps a node that replaces nobody from voting while a voter is down, as etcd does.
+//!
+//! Its vote could raise the majority, and the cluster would tolerate no further failure. An operator who
+//! exchanges machines would so collect dead voters, until too few are left to remove them. A successor under a
+//! voter's name is exempt: the leader removes its predecessor, and several may be needed at once.
+
+use futures::future::join_all;
+
+use super::super::cluster::Cluster;
+use super::super::network::responds;
+use crate::replication::outcome::MemberView;
+use crate::replication::status::advice::remove_members;
+use crate::replication::status::{NodeState, NodeView, Role};
+
+/// Why this leader keeps the node of this name a learner, as far as its heartbeats tell.
+pub(super) fn obstacle(cluster: &Cluster, node_id: &str) -> Option<String> {
+    let followers = cluster.followers();
+    let down = followers.iter().filter(|node| node.role == Role::Follower && node.state == NodeState::Down);
+    explain(cluster, node_id, &Vec::from_iter(down.map(NodeView::name)))
+}
+
+/// The same for the moment of the promotion. Heartbeats tell too late of a voter that has just stopped.
+pub(super) async fn check_promotion(cluster: &Cluster, node_id: &str) -> Result<(), String> {
+    if replaces_a_voter(cluster, node_id) {
+        return Ok(());
+    }
+    obstacle(cluster, node_id).map_or(Ok(()), Err)?;
+
+    let own = cluster.peers.storage_id;
+    let members = cluster.members();
+    let voters = members.iter().filter(|member| member.is_voter && member.storage_id != own);
+    let probe = async |voter: &MemberView| {
+        (!responds(cluster, voter.storage_id).await).then(|| voter.node_id.clone())
+    };
+    let silent = join_all(voters.map(probe)).await;
+    explain(cluster, node_id, &Vec::from_iter(silent.iter().flatten().map(String::as_str)))
+        .map_or(Ok(()), Err)
+}
+
+fn replaces_a_voter(cluster: &Cluster, node_id: &str) -> bool {
+    cluster.members().iter().any(|member| member.is_voter && member.node_id == node_id)
+}
+
+fn explain(cluster: &Cluster, node_id: &str, down: &[&str]) -> Option<String> {
+    let advice = remove_members(down).filter(|_| !replaces_a_voter(cluster, node_id))?;
+    let down = down.join(", ");
+    Some(format!("{node_id} stays a learner while a voter is down. Start or reconnect {down}. {advice}"))
+}
