@@ -447,10 +447,10 @@ impl Replication {
     }
 
     /// All members of a raft cluster.
-    pub(crate) fn members(&self) -> Result<Vec<MemberView>, Unavailable> {
+    pub(crate) async fn members(&self) -> Result<Vec<MemberView>, Unavailable> {
         match self {
             Replication::Quorum(_) => Err(fixed()),
-            Replication::Raft(raft) => raft.current_members(),
+            Replication::Raft(raft) => raft.current_members().await,
         }
     }
 

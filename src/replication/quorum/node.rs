@@ -470,6 +470,9 @@ impl Quorum {
 
     /// The same, once it has caught up.
     pub async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        if let Side::Follower(node) = &*self.0 {
+            _ = tokio::time::timeout_at(deadline, node.check_disk()).await;
+        }
         self.ready()?;
         self.catch_up(deadline).await
     }

@@ -352,7 +352,10 @@ impl ClusterView {
         let (failing, silent): (Vec<_>, Vec<_>) =
             self.down().partition(|node| node.missed_heartbeats == Some(0) && node.problem.is_some());
         let down: Vec<&str> = silent.iter().map(|node| node.name()).collect();
-        let behind: Vec<&str> = self.behind().map(NodeView::name).collect();
+        // A learner gets no vote while a voter is down, however long one waits.
+        let is_voter_down = self.down().any(|node| node.role != Role::Learner);
+        let behind = self.behind().filter(|node| node.role != Role::Learner || !is_voter_down);
+        let behind: Vec<&str> = behind.map(NodeView::name).collect();
         let steps: Vec<String> = [
             evidence.has_faults.then(|| REMOVE_FAULTS.to_owned()),
             (!down.is_empty()).then(|| format!("Start or reconnect {}.", down.join(", "))),

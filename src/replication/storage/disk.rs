@@ -53,7 +53,7 @@ impl Disk {
         }
     }
 
-    /// Checks the files of a node that stops, and so cannot wait for the next periodic check.
+    /// Checks the files now, for a stop or a gate that cannot wait for the next periodic check.
     pub(crate) async fn check(&self, directory: &Directory) {
         let directory = directory.clone();
         // The directory logs and remembers what is found.

@@ -71,6 +71,8 @@ fn a_newcomer_stays_a_learner_while_a_voter_is_down() {
     assert_eq!(ask(&["health", "--sync=5s", "--wait=30s"], &survivors[..1]).0, 0);
     prints(&["health", "--sync=5s"], &survivors, "the leader counts n2 as down");
 
+    assert!(!ask(&["status"], &survivors).1.contains("to catch up"));
+
     assert_eq!(ask(&["members", "remove", "n2"], &survivors).0, 0);
     assert_eq!(ask(&["health", "--sync=5s", "--wait=30s"], &[survivors[1], newcomer]).0, 0);
 }
@@ -98,7 +100,8 @@ fn a_follower_that_the_leader_does_not_reach_shuts_the_gate() {
 fn a_follower_whose_directory_is_gone_is_not_ready() {
     let durable = Durable::started(2, 1, &[]);
     fs::remove_dir_all(durable.directory(2)).unwrap();
-    prints(&["health", "--ready"], &[&durable.cluster.nodes[2]], "was deleted");
+    let (code, said) = ask(&["health", "--sync=5s"], &[&durable.cluster.nodes[2]]);
+    assert!(code == 5 && said.contains("was deleted"), "{code}: {said}");
 }
 
 #[test]
@@ -154,11 +157,7 @@ fn a_removed_node_lists_no_members() {
     let members = Members::started(3, &[]);
     let (removed, other) = (&members.nodes[2], &members.nodes[0]);
     assert_eq!(ask(&["members", "remove", "n2"], &[other]).0, 0);
-    let rejected = until("it knows", || match removed.get("/cluster/members")? {
-        response if response.status == 503 => Ok(response),
-        response => Err(format!("{response:?}")),
-    });
-    assert_eq!(rejected.body["reason"], "removed");
+    assert_eq!(removed.get("/cluster/members").unwrap().body["reason"], "removed");
 
     assert_eq!(ask(&["members"], &[removed]).0, 5);
     let (code, listed) = ask(&["members"], &[removed, other]);

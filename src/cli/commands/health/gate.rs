@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{select_ok, try_join_all};
 use quorate_client::api::{Health, Member, Status};
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +14,9 @@ use crate::cli::remote::{Effect, QueryParams, Target, parse, refused};
 
 /// The pause before the leader is asked again for its next heartbeats.
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// The time for which the last response of a stopped node may still be in flight.
+const IN_FLIGHT: Duration = Duration::from_millis(100);
 
 /// Fails unless `nodes` are of one cluster and history, whose leader counts every voter or follower as up.
 ///
@@ -32,14 +35,16 @@ pub(super) async fn judge(nodes: &[Target], begun: Instant, deadline: Instant) -
         ))));
     }
 
-    // Through a node, because the leader's own addresses may lead nowhere from here.
-    let (asked, path) = match reached.iter().position(|(.., health)| health.is_leader()) {
-        Some(leader) => (&nodes[leader], "/api/status"),
-        None => (&nodes[0], "/api/nodes/leader/api/status"),
+    // Through a node, because the leader's own addresses may lead nowhere from here. Any will do: while a cluster
+    // is being secured, the leader accepts what only some of them relay.
+    let ways = match reached.iter().position(|(.., health)| health.is_leader()) {
+        Some(leader) => vec![(&nodes[leader], "/api/status")],
+        None => Vec::from_iter(nodes.iter().map(|node| (node, "/api/nodes/leader/api/status"))),
     };
     loop {
-        let waited_ms = begun.elapsed().as_millis();
-        let status = leaders_status(asked, path).await?;
+        let waited_ms = begun.elapsed().saturating_sub(IN_FLIGHT).as_millis();
+        let (status, _) =
+            select_ok(ways.iter().map(|(node, path)| Box::pin(leaders_status(node, path)))).await?;
         let counted = || status.nodes.iter().filter(|node| node.is_voter() && node.role != "leader");
 
         if let Some(node) = counted().find(|node| node.state != "up") {
@@ -50,7 +55,7 @@ pub(super) async fn judge(nodes: &[Target], begun: Instant, deadline: Instant) -
         let is_unheard = |node: &&Member| node.last_contact_ms.is_none_or(|ms| u128::from(ms) >= waited_ms);
         match counted().find(is_unheard) {
             None => return Ok(()),
-            Some(node) if Instant::now() >= deadline => {
+            Some(node) if Instant::now() >= deadline + IN_FLIGHT => {
                 return Err(not_ready(node, "as up, but has not heard from it since this command began"));
             }
             Some(_) => sleep(PAUSE).await,

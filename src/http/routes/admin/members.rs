@@ -109,7 +109,7 @@ pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, Api
         ModeStatus::Member(member) => Some(member.term),
         _ => None,
     };
-    let members = api.replication.members()?.into_iter().map(with_state).collect();
+    let members = api.replication.members().await?.into_iter().map(with_state).collect();
     Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members, term }, 1024))
 }
 

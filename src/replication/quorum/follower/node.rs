@@ -228,6 +228,13 @@ impl FollowerNode {
         self.core.lock().follower.applied_through()
     }
 
+    /// See [`FollowerDisk::check`].
+    pub(crate) async fn check_disk(&self) {
+        if let Some(disk) = &self.disk {
+            disk.check().await;
+        }
+    }
+
     /// Checks that this follower holds a whole store of the epoch that it follows.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
         self.hash_check.check_trusted()?;

@@ -18,8 +18,9 @@ use super::discovery::{founder_problem, greet_all, greet_unmet, look_for_other_c
 use super::founding::found_unless_invited;
 use super::named;
 use super::replicas::{ABOUT_VOTER, check_kind};
-use super::status::removed;
+use super::status::{check_not_removed, removed};
 use crate::observe::REPEATED;
+use crate::replication::outcome::Unavailable;
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;
@@ -138,6 +139,23 @@ pub(in super::super) async fn join(cluster: Arc<Cluster>, database: Arc<Database
             // was ever a member.
             false => drop(timeout(JOIN_PAUSE, joins_at(&cluster, &url)).await),
         }
+    }
+}
+
+/// Fails if this node was removed. Nobody tells it, and [`join`] asks only once it misses its leader, so this asks
+/// now. Without a timely response it counts as a member.
+pub(in super::super) async fn check_still_member(
+    cluster: &Cluster,
+    database: &Database,
+) -> Result<(), Unavailable> {
+    let peers = &cluster.peers;
+    check_not_removed(peers)?;
+    if !peers.was_member() || cluster.is_leader() {
+        return Ok(());
+    }
+    match timeout(peers.rpc_timeout, ask_all(cluster, database, peers.at.url.as_str())).await {
+        Ok(Err(Removed)) => Err(removed()),
+        _ => Ok(()),
     }
 }
 

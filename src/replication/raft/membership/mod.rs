@@ -57,7 +57,7 @@ mod upkeep;
 
 pub(super) use admission::Admission;
 pub(super) use founding::wait_for_founding;
-pub(super) use joining::join;
+pub(super) use joining::{check_still_member, join};
 pub(super) use operator::{add_member, member_to_change, remove_member};
-pub(super) use status::{check_complete, check_not_removed, check_replacement, check_status};
+pub(super) use status::{check_complete, check_replacement, check_status};
 pub(super) use upkeep::track_addresses;

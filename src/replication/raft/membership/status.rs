@@ -68,7 +68,7 @@ pub(in super::super) fn check_replacement(cluster: &Cluster) -> Result<(), Unava
     Err(Unavailable::new(Reason::NotCaughtUp, message))
 }
 
-pub(in super::super) fn check_not_removed(peers: &Peers) -> Result<(), Unavailable> {
+pub(super) fn check_not_removed(peers: &Peers) -> Result<(), Unavailable> {
     if peers.status().is_removed { Err(removed()) } else { Ok(()) }
 }
 

@@ -24,7 +24,7 @@ use super::cluster::poll_until;
 use super::format::unknown::explain_refusal;
 use super::membership::transfer::{resign, transfer_to};
 use super::membership::{
-    add_member, check_complete, check_not_removed, check_replacement, remove_member, wait_for_founding,
+    add_member, check_complete, check_replacement, check_still_member, remove_member, wait_for_founding,
 };
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
@@ -283,6 +283,7 @@ impl Raft {
 
     /// The same, once this node has caught up with its leader, and any predecessor is removed.
     pub async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        _ = tokio::time::timeout_at(deadline, self.0.disk.check(self.0.database.directory())).await;
         self.ready()?;
         self.catch_up(deadline).await?;
 
@@ -387,8 +388,8 @@ impl Raft {
     }
 
     /// The same for a client. The list of a removed node is frozen.
-    pub(crate) fn current_members(&self) -> Result<Vec<MemberView>, Unavailable> {
-        check_not_removed(&self.0.cluster.peers).map(|()| self.members())
+    pub(crate) async fn current_members(&self) -> Result<Vec<MemberView>, Unavailable> {
+        check_still_member(&self.0.cluster, &self.0.database).await.map(|()| self.members())
     }
 
     /// Returns true under `VOTER=0`.

@@ -101,7 +101,9 @@ pub(super) fn writes(survey: &Survey) -> Check {
                 // The voters that it lacks may have formed that other cluster.
                 true if survey.responses().any(|(_, own)| own.health.foreign_cluster.is_some()) => SEE_NODES,
                 true => "Run at least three voters, and more followers than WRITE_QUORUM.",
-                false => "Run more followers than WRITE_QUORUM.",
+                false => {
+                    "Run more followers than WRITE_QUORUM. Under DURABILITY=disk, only those with a disk count."
+                }
             };
             let is_whole = status.nodes.iter().filter(counts).all(|member| member.state == "up");
             Finding::new(Level::Bad, detail, if is_whole { grow.to_owned() } else { advice_or(SEE_NODES) })
