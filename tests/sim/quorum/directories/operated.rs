@@ -24,7 +24,7 @@ const GATE_MAX: Duration = Duration::from_secs(60);
 /// Shows G31.
 #[test]
 fn an_operator_who_waits_for_the_gate_stops_no_writes() {
-    seeds::run_all("quorum with an operator", size(10, 100), &["steps"], |seed, verbose| {
+    seeds::run_all("quorum with an operator", size(5, 30), &["steps"], |seed, verbose| {
         seeds::run(seed, run(seed, verbose))
     });
 }

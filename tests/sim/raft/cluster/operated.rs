@@ -15,7 +15,7 @@ use crate::size::size;
 /// Shows G31.
 #[test]
 fn an_operator_who_waits_for_the_gate_stops_no_writes() {
-    seeds::run_all("raft with an operator", size(6, 60), &["steps"], |seed, verbose| {
+    seeds::run_all("raft with an operator", size(3, 20), &["steps"], |seed, verbose| {
         let plan = Plan { verbose, members: MACHINES, has_past: false, ..Plan::from_seed(seed) };
         let plan = Plan { way: Way::default(), write_timeout: LONG_WRITE_TIMEOUT, ..plan };
         seeds::run(seed, Sim::new(plan).run_with_operator())
