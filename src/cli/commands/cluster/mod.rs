@@ -43,7 +43,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
     /// Keep the data of all nodes in this directory; the next start has the same nodes and ports [default:
-    /// ./data/<mode>-<base port>]
+    /// ./data/MODE-PORT, such as ./data/quorum-8000]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Keep the data in a temporary directory, and discard it at Ctrl-C. So does --base-port 0 without --data
