@@ -281,7 +281,7 @@ recover_from() {
   best=$(awk '/^member/ { n = substr($2, 7) } /^last entry/ { print $4 + 0, $6, n }' "$work/survivors" | sort -k1,1n -k2,2n | awk 'END { print $3 }')
   cluster=$(awk '/^cluster/ { print $2; exit }' "$work/survivors")
   at "$best" follow operations#lost-quorum-raft-mode/2 CLUSTER_ID "$cluster" "${@:3}"
-  at "${1/$best/} $2" follow operations#replace/1
+  at "${1/$best/} $2" follow operations#replace/1 '--wait 5m' '--wait 5m --url localhost:8000'
   at 1 shows 'needs 3 of 4 members'
   works '1 2 3 4'
 }
