@@ -6,7 +6,7 @@ import pytest
 from cancelling import cancel_a_read
 from cluster import Cluster, Gateway, free_port, run, until
 
-from quorate import Client, Rejected
+from quorate import AsyncClient, Client, Rejected
 
 
 @pytest.fixture(scope="module")
@@ -135,6 +135,16 @@ def test_settings_are_taken_as_people_write_them(secrets, monkeypatch):
         with pytest.raises(ValueError) as raised:
             Client(**wrong)
         assert "secret@" not in str(raised.value) and "secret lines" not in str(raised.value)
+
+
+@pytest.mark.parametrize("client", [Client, AsyncClient])
+@pytest.mark.parametrize("value", ["", " \t", ",", " , ,", '""', "' '"])
+def test_an_empty_url_variable_does_not_mean_the_local_node(client, value, monkeypatch):
+    assert client().urls == ("http://127.0.0.1:8000",)
+    monkeypatch.setenv("QUORATE_URL", value)
+    with pytest.raises(ValueError, match="QUORATE_URL is set but lists no node"):
+        client()
+    assert client("localhost:1").urls == ("http://localhost:1",)
 
 
 def test_a_running_client_follows_the_replacement_of_the_ca(connect, tmp_path):

@@ -14,6 +14,7 @@ from ._core.lock import LockHold
 from ._core.session import Session
 from ._core.steps import Stop
 from ._settings import Settings
+from ._token import Token
 from ._types import Comparison, Duration
 
 H = TypeVar("H", bound=Hold)
@@ -46,7 +47,7 @@ class BaseClient:
         """Connects to nothing yet. What is not given comes from the variable that the `quorate` command reads.
 
         Args:
-            urls: The nodes, as a list or separated by commas (`QUORATE_URL`, or else http://127.0.0.1:8000).
+            urls: The nodes, as a list or separated by commas (`QUORATE_URL`, or http://127.0.0.1:8000 if it is unset).
             timeout: The deadline of a call, with name lookups and all retries, unless the call has its own.
             token: The bearer token (`QUORATE_TOKEN`).
             token_file: A file with the token, which may change at any time (`QUORATE_TOKEN_FILE`).
@@ -54,7 +55,11 @@ class BaseClient:
             cert: A client certificate (`QUORATE_CERT`).
             key: Its private key, if that is not in the same file (`QUORATE_KEY`).
         """
-        settings = Settings(urls, token, token_file, ca, cert, key)
+        # First, because a traceback shows this frame's variables if any argument is wrong.
+        hidden = None if token is None else Token(token)
+        del token
+
+        settings = Settings(urls, hidden, token_file, ca, cert, key)
         self._session = Session(settings, seconds(timeout, "timeout", is_zero_allowed=False))
         self._open(settings, Stop("the client is closed"))
 

@@ -11,29 +11,36 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from ._token import Token, read_token
+
 log = logging.getLogger("quorate")
 
 File = str | os.PathLike[str] | None
+
+_DEFAULT_URL = "127.0.0.1:8000"
 
 
 class Settings:
     """A mistake raises `ValueError` here, before any request."""
 
     def __init__(
-        self, urls: str | Iterable[str] | None, token: str | None, token_file: File, ca: File, cert: File, key: File
+        self, urls: str | Iterable[str] | None, token: Token | None, token_file: File, ca: File, cert: File, key: File
     ) -> None:
         ca, cert, key = ca or _variable("CA"), cert or _variable("CERT"), key or _variable("KEY")
         self._tls_files = [os.path.abspath(file) if file else None for file in (ca, cert, key)]
         self._tls = (self._tls_stamp(), _tls(ca, cert, key) if ca or cert or key else _system_tls())
         self._tls_problem = ""
 
+        problem = "`urls` names no node"
         if urls is None:
-            urls = _variable("URL") or "127.0.0.1:8000"
+            # An empty variable is probably a failed substitution, and the local node may be of another cluster.
+            urls = _unquoted(os.environ.get("QUORATE_URL", _DEFAULT_URL))
+            problem = f"QUORATE_URL is set but lists no node: set it to the nodes' URLs, or unset it for {_DEFAULT_URL}"
         texts = urls.split(",") if isinstance(urls, str) else urls
         scheme = "https" if ca or cert else "http"
         self.urls = tuple(dict.fromkeys(_base_url(text, scheme) for text in texts if text.strip()))
         if not self.urls:
-            raise ValueError("`urls` names no node")
+            raise ValueError(problem)
 
         # The history and the version of each `quorate lock` that runs this program.
         try:
@@ -43,13 +50,14 @@ class Settings:
             raise ValueError("QUORATE_LOCK_FENCES is not as `quorate lock` sets it: unset it") from error
 
         if token is None and token_file is None:
-            token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")
+            token = Token(_variable("TOKEN") or "")
+            token_file = _variable("TOKEN_FILE")
         self._token_file = Path(token_file) if token_file and not token else None
         # The newest token, and the one before it.
-        self._tokens: tuple[str, ...] = (_checked(token),) if token else ()
+        self._tokens: tuple[Token, ...] = (token.checked(),) if token else ()
         if self._token_file:
             try:
-                self._tokens = (_read_token(self._token_file),)
+                self._tokens = (read_token(self._token_file),)
             except (OSError, ValueError) as error:
                 raise ValueError(f"cannot use the token file {self._token_file}: {error}") from None
 
@@ -70,7 +78,7 @@ class Settings:
             return [(file.st_ino, file.st_size, file.st_mtime_ns, file.st_ctime_ns) for file in found]
         return None
 
-    def token(self, rejected: str | None = None) -> str | None:
+    def token(self, rejected: Token | None = None) -> Token | None:
         """The token to send, or to try after a 401: the file may have changed meanwhile, or sooner than the node's.
 
         While the file is being replaced, it may be empty or missing, and counts as unchanged.
@@ -78,7 +86,7 @@ class Settings:
         tokens = self._tokens
         if self._token_file:
             with suppress(OSError, ValueError):
-                if (read := _read_token(self._token_file)) != tokens[0]:
+                if (read := read_token(self._token_file)) != tokens[0]:
                     self._tokens = tokens = (read, tokens[0])
         return next((token for token in tokens if token != rejected), None)
 
@@ -111,23 +119,6 @@ def _base_url(text: str, scheme: str) -> str:
     if not is_valid or re.search(r"[\s?#,]", text):
         raise ValueError(f"{text!r} is no URL of a node, such as http://host:8000 or https://host/path")
     return f"{parts.scheme}://{parts.netloc.lower()}{parts.path.rstrip('/')}"
-
-
-def _read_token(path: Path) -> str:
-    data = path.read_bytes()
-    text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    lines = [line.strip() for line in text.split("\n") if line.strip()]
-    # An only line is no comment, because a token may begin with `#`.
-    tokens = (line for line in lines if len(lines) == 1 or not line.startswith("#"))
-    # A `CLUSTER_TOKEN_FILE` has further tokens while it is rotated.
-    return _checked(next(tokens, ""))
-
-
-def _checked(token: str) -> str:
-    token = token.strip()
-    if not (token and token.isascii() and token.isprintable()):
-        raise ValueError("a token is one line of printable ASCII characters")
-    return token
 
 
 def _tls(ca: File, cert: File, key: File) -> ssl.SSLContext:

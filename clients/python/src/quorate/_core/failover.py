@@ -18,6 +18,7 @@ import math
 from dataclasses import dataclass
 
 from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
+from .._token import Token
 from .clock import now, pauses
 from .hedges import Hedges
 from .nodes import Node, Nodes
@@ -38,7 +39,7 @@ _DENIED_S, _ROUND_S = 0.05, 1.5
 class _Attempt:
     node: Node
     exchange: Exchange
-    token: str | None
+    token: Token | None
     # From this time on, the node owes a response.
     due_at: float
 
@@ -138,7 +139,7 @@ class Call:
         hedge = self._first_hedge if len(self._in_flight) == 1 else self._hedge
         return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
 
-    def _start(self, node: Node, token: str | None) -> Steps[None]:
+    def _start(self, node: Node, token: Token | None) -> Steps[None]:
         exchange = yield self._request.to(node, token, self._patience)
         self._in_flight[node] = _Attempt(node, exchange, token, max(now(), self._request.waits_until or 0))
 
@@ -156,7 +157,7 @@ class Call:
                 self._misses[node] = _Miss(Rejected("the token is unknown", code="unauthorized", status=401))
                 yield from self._start(node, token)
                 continue
-            outcome = self._failed(result) if isinstance(result, Failure) else self._judge(node, result)
+            outcome = self._failed(result) if isinstance(result, Failure) else self._judge(attempt, result)
             if not isinstance(outcome, _Miss):
                 return outcome
             self._misses[node] = outcome
@@ -169,7 +170,7 @@ class Call:
             self._rejection = None
         return None
 
-    def _other_token(self, attempt: _Attempt) -> str | None:
+    def _other_token(self, attempt: _Attempt) -> Token | None:
         """The token to try after a node's first 401."""
         earlier = self._misses.get(attempt.node)
         return None if earlier and earlier.error.status == 401 else self._nodes.settings.token(rejected=attempt.token)
@@ -180,8 +181,10 @@ class Call:
             return _Miss(Rejected(f"no {'response' if failure.was_sent else 'connection'} in time", code="timeout"))
         return _Miss(Rejected(failure.message, status=status), failure.is_lasting)
 
-    def _foreign(self, reply: Reply) -> _Miss:
-        status, excerpt = reply.status, " ".join(reply.content[:1000].decode(errors="replace").split())[:200]
+    def _foreign(self, reply: Reply, token: Token | None) -> _Miss:
+        status = reply.status
+        content = token.redact(reply.content) if token else reply.content
+        excerpt = " ".join(content[:1000].decode(errors="replace").split())[:200]
         # A success may be one that was cut off. After a rejection or a page of HTML, the URL is probably wrong.
         is_cut_off = status < 300 and (self._request.is_change or self._request.is_listing)
         is_outage = self._nodes.has_reached_one or is_cut_off or status in (408, 429) or status >= 499
@@ -191,12 +194,13 @@ class Call:
         is_lasting = status in (413, 414, 431) or not is_outage
         return self._failed(Failure(message, is_forwarded, is_lasting=is_lasting), status)
 
-    def _judge(self, node: Node, reply: Reply) -> Json | _Miss:
+    def _judge(self, attempt: _Attempt, reply: Reply) -> Json | _Miss:
         """Returns the body of a success, and raises a rejection that ends the call."""
         request, status = self._request, reply.status
+        node = attempt.node
         body = request.parse(reply)
         if body is None:
-            return self._foreign(reply)
+            return self._foreign(reply, attempt.token)
         self._nodes.has_reached_one = True
         is_success = 200 <= status < 300
         if is_success and not request.is_subject_of(body):

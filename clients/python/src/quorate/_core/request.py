@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._token import Token
 from .clock import now
 from .codec import encode_query, parse_json
 from .nodes import Node
@@ -47,14 +48,13 @@ class Request:
     # An attempt has ended without a response that rules it out. Its node may apply it even after the call.
     may_be_applied: bool = False
 
-    def to(self, node: Node, token: str | None, patience: float) -> Send:
+    def to(self, node: Node, token: Token | None, patience: float) -> Send:
         query, key = dict(self.query), self.idempotency_key
         if self.waits_until is not None:
             wait = max(0.0, self.waits_until - now())
             query["wait"] = f"{round(wait * 1000)}ms"
             patience += wait
         headers = {
-            "authorization": token and f"Bearer {token}",
             "content-type": None if self.body is None else "application/json",
             "idempotency-key": json.dumps(key) if key and " " in key else key,
             "quorate-cluster-id": node.cluster_id,
@@ -62,7 +62,7 @@ class Request:
         }
         given = {name: value for name, value in headers.items() if value}
         until = _SYNCED if self.is_listing else None
-        return Send(node.url, self.path, encode_query(query), given, self.body, patience, until)
+        return Send(node.url, self.path, encode_query(query), given, token, self.body, patience, until)
 
     def parse(self, reply: Reply) -> Json | None:
         """The body, if a node wrote it."""

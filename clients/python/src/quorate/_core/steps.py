@@ -6,17 +6,19 @@ The generator of a cancelled call is closed, so its `finally` clauses run, but c
 
 from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeAlias, TypeVar
 
+from .._token import Token
 from .clock import SLICE_S, now
 
 
 @dataclass(frozen=True, slots=True)
 class Reply:
     status: int
-    headers: Mapping[str, str]
-    content: bytes
+    # A gateway may echo the token in either.
+    headers: Mapping[str, str] = field(repr=False)
+    content: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,7 @@ class Send:
     path: str
     query: dict[str, str]
     headers: dict[str, str]
+    token: Token | None
     body: bytes | None
     # The longest silence of the node, in seconds.
     patience: float

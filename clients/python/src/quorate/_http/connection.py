@@ -34,12 +34,13 @@ class Connection:
                 raise
             yield from self._feed_tls(patience)
 
-    def write(self, data: bytes, patience: float) -> Io[None]:
+    def write(self, data: memoryview, patience: float) -> Io[None]:
+        """Takes a view, because a traceback would show bytes, and with them the token."""
         if self._tls:
-            rest = memoryview(data)
+            rest = data
             while rest:
                 rest = rest[self._tls.write(rest) :]
-            data = self._outgoing.read()
+            data = memoryview(self._outgoing.read())
         yield from self._send(data, patience)
 
     def read(self, patience: float) -> Io[bytes]:
@@ -74,7 +75,7 @@ class Connection:
         else:
             self._incoming.write_eof()
 
-    def _send(self, data: bytes, patience: float) -> Io[None]:
+    def _send(self, data: bytes | memoryview, patience: float) -> Io[None]:
         rest, until = memoryview(data), now() + patience
         while rest:
             try:

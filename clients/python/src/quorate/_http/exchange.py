@@ -74,7 +74,7 @@ class HttpExchange:
         try:
             yield from steps
         except Exception as error:
-            # Its message may quote a header, and so the token.
+            # Its message may quote a response that echoes the token.
             outcome = type(error).__name__
             raise
         finally:
@@ -93,7 +93,7 @@ class HttpExchange:
         try:
             if origin.is_tls and not idle:
                 yield from connection.start_tls(tls, origin.host, self._patience)
-            request = b"".join(http.send(event) or b"" for event in self._request(origin))
+            request = self._encode(http, origin)
             self._is_sent = True
             # A node may reject a request without reading all of it. Its response says why.
             with suppress(ConnectionError):
@@ -105,6 +105,14 @@ class HttpExchange:
                 pool.put(route, connection)
             else:
                 connection.close()
+
+    def _encode(self, http: h11.Connection, origin: _Origin) -> memoryview:
+        """The token is added after h11, whose frames would show it, and only a view of the result gets a name."""
+        head, *body = [http.send(event) or b"" for event in self._request(origin)]
+        if token := self._send.token:
+            # It goes before the empty line that ends the headers.
+            return memoryview(b"".join([head[:-2], b"authorization: Bearer ", token.view(), b"\r\n\r\n", *body]))
+        return memoryview(b"".join([head, *body]))
 
     def _request(self, origin: _Origin) -> list[h11.Event]:
         send = self._send
@@ -160,6 +168,8 @@ class HttpExchange:
         is_lasting = not isinstance(error, OSError | h11.RemoteProtocolError | zlib.error)
         is_timeout = isinstance(error, TimeoutError)
         text = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        if token := self._send.token:
+            text = token.redact(text.encode(errors="replace")).decode()
         return Failure(text, self._is_sent, is_lasting, is_timeout)
 
 
