@@ -50,7 +50,6 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     }
     let log = Logger::start(&config.log, config.log_format)?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    warn_of_default_directory(&config, &in_force);
     let given = in_force.iter().filter(|setting| !setting.is_default);
     let given: Vec<String> = given.map(|setting| format!("{}={}", setting.name, setting.value)).collect();
     tracing::info!(
@@ -65,19 +64,6 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), CliError> {
     log.flush();
     // Said in the log: stderr itself may be a pipe that nobody reads.
     result.map_err(CliError::without_message)
-}
-
-/// The default directory depends on where it is started, and in a container lies outside the volume.
-fn warn_of_default_directory(config: &Config, in_force: &[InForce]) {
-    if let Some(data_dir) = &config.data_dir
-        && in_force.iter().any(|setting| setting.name == "DATA_DIR" && setting.is_default)
-    {
-        let path = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone());
-        tracing::warn!(
-            "DATA_DIR is not set, so this node keeps its data in {path:?}, and starts empty without that \
-             directory: in a container, keep the data on a volume, and set DATA_DIR to it"
-        );
-    }
 }
 
 /// Reports wrong settings in the form of the log, if that is known.

@@ -1,10 +1,8 @@
 //! What a first start makes of its directories and its name.
 
 use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::Stdio;
 
 use crate::support::command::quorate;
 use crate::support::durable::Durable;
@@ -105,26 +103,4 @@ fn a_node_that_joins_under_a_name_in_use_blames_the_name() {
     members.nodes.iter_mut().for_each(Process::start);
     wait_message(&members.nodes[1], "rejects this node's NODE_ID: clone at");
     members.nodes[0].wait_for_log("cannot join with its NODE_ID");
-}
-
-/// Keeps out a container that silently kept its data next to its volume.
-#[test]
-fn a_node_without_data_dir_warns_where_its_data_is() {
-    let directory = tempfile::tempdir().unwrap();
-    let warning = |settings: &[(&str, &str)]| {
-        let mut serve = quorate(&["serve"], &[settings, &[("PORT", "0"), ("NODE_ID", "n")]].concat());
-        let mut node = serve.current_dir(&directory).stderr(Stdio::piped()).spawn().unwrap();
-        let log = BufReader::new(node.stderr.take().unwrap()).lines().map(Result::unwrap);
-        let start = Vec::from_iter(log.take_while(|line| !line.contains("listening on")));
-        node.kill().unwrap();
-        node.wait().unwrap();
-        start.into_iter().find(|line| line.contains("WARN") && line.contains("DATA_DIR is not set"))
-    };
-
-    let line = warning(&[("MODE", "raft")]).expect("a warning");
-    let path = directory.path().join("data/n").canonicalize().unwrap();
-    assert!(line.contains(path.to_str().unwrap()), "{line}");
-
-    assert_eq!(warning(&[("MODE", "raft"), ("DATA_DIR", "given")]), None);
-    assert_eq!(warning(&[("ROLE", "follower"), ("DATA_DIR", ":memory:")]), None);
 }
