@@ -8,8 +8,13 @@ pub(crate) mod verdict;
 use std::fmt;
 use std::time::Duration;
 
+use super::storage::DIRECTORY_CHECK_EVERY;
 use crate::store::Version;
 use crate::wire::Epoch;
+
+/// The time for which a leader may still hear from a node that has failed: the node notices a lost directory
+/// at its next check, and its last response may be in flight.
+pub const UNNOTICED_MAX: Duration = DIRECTORY_CHECK_EVERY.saturating_add(Duration::from_millis(100));
 
 /// A cluster as one of its nodes sees it.
 #[derive(Clone, Debug)]

@@ -120,6 +120,8 @@ pub struct Member {
     pub role: String,
     pub state: String,
     pub replica: bool,
+    /// A default write cannot count on it.
+    pub without_disk: bool,
     pub acked_version: Option<u64>,
     pub match_index: Option<u64>,
     pub lag: Option<u64>,
@@ -239,7 +241,7 @@ pub struct Security {
     pub digests: BTreeMap<String, String>,
     /// The number that it accepts.
     pub cluster_tokens: usize,
-    /// The node has an `AUTH_FILE`.
+    /// Clients need a token.
     pub tokens: bool,
     pub problems: Vec<String>,
 }

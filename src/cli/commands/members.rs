@@ -116,9 +116,14 @@ async fn list(target: &Target) -> Result<(), CliError> {
     target.finish(&answer, Effect::Read, |answer| {
         let Members { members, .. } = serde_json::from_slice(&answer.body)?;
         // Not a column: scripts take the last one for the URL.
-        for MemberFields { node_id, state, .. } in &members {
-            if let Some(state) = state.as_ref().filter(|state| *state != "up") {
-                remark(&format!("{node_id} is {}", state.replace('_', " ")));
+        for member @ MemberFields { node_id, state, replica, .. } in &members {
+            match state.as_deref() {
+                None | Some("up") => {}
+                // A learner has this state until it votes, also if it lacks no entry.
+                Some("catching_up") if !member.votes() && !replica => {
+                    remark(&format!("{node_id} waits for its vote: its /health says why"));
+                }
+                Some(state) => remark(&format!("{node_id} is {}", state.replace('_', " "))),
             }
         }
         let differs =

@@ -325,7 +325,8 @@ impl ClusterView {
         )
     }
 
-    fn lacks_disk(&self, node: &NodeView) -> bool {
+    /// Returns true if a default write cannot count on this follower, because it has no disk.
+    pub(crate) fn lacks_disk(&self, node: &NodeView) -> bool {
         matches!(&self.mode, ModeStatus::Leader { without_disk, .. } if without_disk.contains(&node.url))
     }
 

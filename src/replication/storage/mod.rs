@@ -69,8 +69,8 @@ use request::Request;
 pub(crate) use status::{DiskSpace, StorageStatus};
 pub(crate) use unsynced::Unsynced;
 use worker::Work;
-pub(crate) use writer::CommitStats;
 use writer::Writer;
+pub(crate) use writer::{CommitStats, DIRECTORY_CHECK_EVERY};
 
 use disk::Disk;
 

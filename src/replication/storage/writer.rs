@@ -28,7 +28,7 @@ use crate::observe::LatencyRecorder;
 const COMMITTED_EVERY: Duration = Duration::from_millis(100);
 
 /// The interval between two checks of the directory and its files.
-pub(super) const DIRECTORY_CHECK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const DIRECTORY_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The newest commits whose times are kept one by one: a disk that becomes slow shows there first.
 const RECENT_COMMITS: usize = 32;

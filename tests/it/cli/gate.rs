@@ -72,6 +72,7 @@ fn a_newcomer_stays_a_learner_while_a_voter_is_down() {
     prints(&["health", "--sync=5s"], &survivors, "the leader counts n2 as down");
 
     assert!(!ask(&["status"], &survivors).1.contains("to catch up"));
+    assert!(!prints(&["members"], &survivors, "n3 waits for its vote").contains("catching up"));
 
     assert_eq!(ask(&["members", "remove", "n2"], &survivors).0, 0);
     assert_eq!(ask(&["health", "--sync=5s", "--wait=30s"], &[survivors[1], newcomer]).0, 0);
@@ -105,6 +106,17 @@ fn a_follower_whose_directory_is_gone_is_not_ready() {
 }
 
 #[test]
+fn a_directory_that_was_just_removed_from_an_unlisted_follower_shuts_the_gate() {
+    let durable = Durable::started(2, 1, &[]);
+    let listed = [durable.leader(), &durable.cluster.nodes[1]];
+    assert_eq!(ask(&["health", "--sync=5s", "--wait=30s"], &listed).0, 0);
+
+    fs::remove_dir_all(durable.directory(2)).unwrap();
+    let (code, said) = ask(&["health", "--sync=5s"], &listed);
+    assert!(code == 5 && said.contains("the leader counts"), "{code}: {said}");
+}
+
+#[test]
 fn a_follower_without_a_disk_is_no_spare_one_for_disk_writes() {
     let mut durable = Durable::new(3, 2, &[("DURABILITY", "")]);
     durable.cluster.nodes[3].set("DATA_DIR", ":memory:");
@@ -123,6 +135,14 @@ fn a_follower_without_a_disk_is_no_spare_one_for_disk_writes() {
             == true
     };
     assert_eq!([1, 2, 3].map(is_safe), [false, false, true]);
+
+    let all = Vec::from_iter(&durable.cluster.nodes);
+    prints(&["health", "--sync=5s"], &all, "as no spare follower, because it has no disk");
+
+    durable.cluster.kill(&[0]);
+    durable.cluster.nodes[0].set("WRITE_QUORUM", "1");
+    durable.cluster.restart(&[0]);
+    assert_eq!(ask(&["health", "--sync=5s", "--wait=30s"], &Vec::from_iter(&durable.cluster.nodes)).0, 0);
 }
 
 #[test]

@@ -11,14 +11,13 @@ use crate::cli::CliError;
 use crate::cli::commands::status::first_health;
 use crate::cli::output::printable;
 use crate::cli::remote::{Effect, QueryParams, Target, parse, refused};
+use crate::replication::status::UNNOTICED_MAX;
 
 /// The pause before the leader is asked again for its next heartbeats.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The time for which the last response of a stopped node may still be in flight.
-const IN_FLIGHT: Duration = Duration::from_millis(100);
-
-/// Fails unless `nodes` are of one cluster and history, whose leader counts every voter or follower as up.
+/// Fails unless `nodes` are of one cluster and history, whose leader counts every voter or follower as up,
+/// and lacks no spare one for want of a disk.
 ///
 /// The leader must also have heard each after `begun`, which may take until `deadline`: it needs several
 /// heartbeats to count a node as down, and one may have been stopped right before this command.
@@ -42,7 +41,7 @@ pub(super) async fn judge(nodes: &[Target], begun: Instant, deadline: Instant) -
         None => Vec::from_iter(nodes.iter().map(|node| (node, "/api/nodes/leader/api/status"))),
     };
     loop {
-        let waited_ms = begun.elapsed().saturating_sub(IN_FLIGHT).as_millis();
+        let waited_ms = begun.elapsed().saturating_sub(UNNOTICED_MAX).as_millis();
         let (status, _) =
             select_ok(ways.iter().map(|(node, path)| Box::pin(leaders_status(node, path)))).await?;
         let counted = || status.nodes.iter().filter(|node| node.is_voter() && node.role != "leader");
@@ -52,10 +51,18 @@ pub(super) async fn judge(nodes: &[Target], begun: Instant, deadline: Instant) -
             let state = node.state.replace('_', " ");
             return Err(not_ready(node, &format!("as {state}. {advice}")));
         }
+        let with_disk = counted().filter(|node| !node.without_disk).count();
+        if let Some(node) = counted().find(|node| node.without_disk)
+            && status.write_quorum >= Some(with_disk)
+        {
+            let detail = &status.writes.detail;
+            return Err(not_ready(node, &format!("as no spare follower, because it has no disk. {detail}")));
+        }
+
         let is_unheard = |node: &&Member| node.last_contact_ms.is_none_or(|ms| u128::from(ms) >= waited_ms);
         match counted().find(is_unheard) {
             None => return Ok(()),
-            Some(node) if Instant::now() >= deadline + IN_FLIGHT => {
+            Some(node) if Instant::now() >= deadline + UNNOTICED_MAX => {
                 return Err(not_ready(node, "as up, but has not heard from it since this command began"));
             }
             Some(_) => sleep(PAUSE).await,

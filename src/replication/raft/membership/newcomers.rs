@@ -10,13 +10,14 @@ use super::super::cluster::Cluster;
 use super::super::network::responds;
 use crate::replication::outcome::MemberView;
 use crate::replication::status::advice::remove_members;
-use crate::replication::status::{NodeState, NodeView, Role};
+use crate::replication::status::{NodeState, Role};
 
 /// Why this leader keeps the node of this name a learner, as far as its heartbeats tell.
 pub(super) fn obstacle(cluster: &Cluster, node_id: &str) -> Option<String> {
-    let followers = cluster.followers();
-    let down = followers.iter().filter(|node| node.role == Role::Follower && node.state == NodeState::Down);
-    explain(cluster, node_id, &Vec::from_iter(down.map(NodeView::name)))
+    if replaces_a_voter(cluster, node_id) {
+        return None;
+    }
+    explain(node_id, &voters_down(cluster))
 }
 
 /// The same for the moment of the promotion. Heartbeats tell too late of a voter that has just stopped.
@@ -24,25 +25,35 @@ pub(super) async fn check_promotion(cluster: &Cluster, node_id: &str) -> Result<
     if replaces_a_voter(cluster, node_id) {
         return Ok(());
     }
-    obstacle(cluster, node_id).map_or(Ok(()), Err)?;
+    let mut down = voters_down(cluster);
+    if down.is_empty() {
+        down = silent_voters(cluster).await;
+    }
+    explain(node_id, &down).map_or(Ok(()), Err)
+}
 
+fn voters_down(cluster: &Cluster) -> Vec<String> {
+    let followers = cluster.followers();
+    let down = followers.iter().filter(|node| node.role == Role::Follower && node.state == NodeState::Down);
+    down.map(|node| node.name().to_owned()).collect()
+}
+
+async fn silent_voters(cluster: &Cluster) -> Vec<String> {
     let own = cluster.peers.storage_id;
     let members = cluster.members();
     let voters = members.iter().filter(|member| member.is_voter && member.storage_id != own);
     let probe = async |voter: &MemberView| {
         (!responds(cluster, voter.storage_id).await).then(|| voter.node_id.clone())
     };
-    let silent = join_all(voters.map(probe)).await;
-    explain(cluster, node_id, &Vec::from_iter(silent.iter().flatten().map(String::as_str)))
-        .map_or(Ok(()), Err)
+    join_all(voters.map(probe)).await.into_iter().flatten().collect()
 }
 
 fn replaces_a_voter(cluster: &Cluster, node_id: &str) -> bool {
     cluster.members().iter().any(|member| member.is_voter && member.node_id == node_id)
 }
 
-fn explain(cluster: &Cluster, node_id: &str, down: &[&str]) -> Option<String> {
-    let advice = remove_members(down).filter(|_| !replaces_a_voter(cluster, node_id))?;
+fn explain(node_id: &str, down: &[String]) -> Option<String> {
+    let advice = remove_members(&Vec::from_iter(down.iter().map(String::as_str)))?;
     let down = down.join(", ");
     Some(format!("{node_id} stays a learner while a voter is down. Start or reconnect {down}. {advice}"))
 }
