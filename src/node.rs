@@ -20,10 +20,11 @@ use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
+use crate::replication::history::Applied;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::{DiskSettings, Environment, LeaderFile, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
-use crate::security::Security;
+use crate::security::{Loaded, Security};
 use crate::tasks::Tasks;
 use crate::timer::{ExactTimers, unix_ms};
 use crate::wire::{
@@ -85,7 +86,12 @@ impl Node {
             }
             _ => Replication::Quorum(start_quorum(&config, &context, restore, &replication_tasks).await?),
         };
-        connections.spawn_until_stopped("security files", security.clone().follow_files());
+        let store = replication.clone();
+        let loaded_now = move || {
+            let Applied { version, index } = store.applied();
+            Loaded { history_id: store.history_id(), version, index }
+        };
+        connections.spawn_until_stopped("security files", security.clone().follow_files(loaded_now));
         connections
             .spawn_until_stopped("store warnings", replication.clone().log_store_warnings(config.memory));
         replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);

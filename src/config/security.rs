@@ -30,6 +30,7 @@ impl Check<'_> {
             peers,
             allows_plain_peers: mode.as_deref() == Some("prefer"),
             tokens: self.files(&[AUTH_FILE], &[]),
+            closes_without_file: false,
             cluster_token: None,
             cluster_token_file: self.files(&[CLUSTER_TOKEN_FILE], &[]),
         }

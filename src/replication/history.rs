@@ -12,6 +12,21 @@ pub(crate) const LOG_PAGE_BYTES: usize = 4 << 20;
 /// The bytes that a line of the log counts for beside its key and value.
 pub(crate) const LOG_LINE_BYTES: usize = 128;
 
+/// The end of the part of the log that a node has applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Applied {
+    /// The index of the last entry applied.
+    pub index: u64,
+    /// The last version given.
+    pub version: Version,
+}
+
+impl Applied {
+    pub(crate) fn in_quorum_mode(version: Version) -> Applied {
+        Applied { index: version, version }
+    }
+}
+
 /// The part of the log that is wanted.
 #[derive(Clone, Copy, Debug)]
 pub struct LogRange {

@@ -72,7 +72,7 @@ impl KeyHistory {
 
     /// A view of the changes up to `through`, which must be final, and end a group.
     pub(crate) fn view(&self, through: Version) -> HistoryView {
-        HistoryView { history: self.clone(), through }
+        HistoryView { history: self.clone(), after: 0, through }
     }
 
     pub(crate) fn usage(&self) -> HistoryUse {
@@ -86,6 +86,8 @@ impl KeyHistory {
 /// The changes of a history that can no longer vanish.
 pub struct HistoryView {
     history: KeyHistory,
+    /// It shows only changes above this version.
+    after: Version,
     /// It shows no change above this version.
     pub through: Version,
 }
@@ -101,10 +103,16 @@ pub struct HistorySlice {
 }
 
 impl HistoryView {
+    /// The same view without the changes up to `after`, as if they had been dropped.
+    pub(crate) fn above(self, after: Version) -> HistoryView {
+        HistoryView { after, ..self }
+    }
+
     /// Looks through some of the changes `below` a version, and returns those whose keys it `selects`.
     pub fn scan(&self, below: Version, selects: impl Fn(&str) -> bool) -> HistorySlice {
         let log = self.history.log.lock();
-        let mut older = log.below(below.min(self.through + 1)).peekable();
+        let older = log.below(below.min(self.through + 1));
+        let mut older = older.take_while(|change| change.version > self.after).peekable();
 
         let mut changes = Vec::new();
         let mut last = None;
@@ -112,7 +120,7 @@ impl HistoryView {
             changes.extend(selects(&change.key).then(|| change.clone()));
             last = Some(change.version);
         }
-        HistorySlice { changes, first: log.floor() + 1, next: older.peek().and(last) }
+        HistorySlice { changes, first: log.floor().max(self.after) + 1, next: older.peek().and(last) }
     }
 }
 

@@ -39,7 +39,7 @@ use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
 use hash_check::HashCheck;
-use history::{LogError, LogPage, LogRange};
+use history::{Applied, LogError, LogPage, LogRange};
 use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
     Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Reads, Request,
@@ -382,6 +382,23 @@ impl Replication {
         match self {
             Replication::Quorum(quorum) => quorum.version(),
             Replication::Raft(raft) => raft.version(),
+        }
+    }
+
+    /// How far this node's store is.
+    pub(crate) fn applied(&self) -> Applied {
+        match self {
+            Replication::Quorum(quorum) => Applied::in_quorum_mode(quorum.version()),
+            Replication::Raft(raft) => raft.applied(),
+        }
+    }
+
+    /// The end of the changes from before this node's start that it may still show: those of its own log, and
+    /// those that it had missed. A raft member fails until it has applied them.
+    pub(crate) fn recovered(&self) -> Result<Applied, Unavailable> {
+        match self {
+            Replication::Quorum(quorum) => Ok(Applied::in_quorum_mode(quorum.recovered())),
+            Replication::Raft(raft) => raft.recovered(),
         }
     }
 

@@ -64,11 +64,15 @@ struct WatchesState {
 }
 
 /// The right to open a watch, given back when it is dropped.
-pub struct WatchPlace(Watches);
+pub struct WatchPlace {
+    watches: Watches,
+    /// Its reader may not see the changes up to this version.
+    floor: Version,
+}
 
 impl Drop for WatchPlace {
     fn drop(&mut self) {
-        self.0.0.open.fetch_sub(1, Ordering::Relaxed);
+        self.watches.0.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -199,7 +203,7 @@ impl Watches {
         if let Some(cause) = &self.0.registry.lock().interruption {
             return Err(Unavailable::clone(cause));
         }
-        let place = WatchPlace(self.clone());
+        let place = WatchPlace { watches: self.clone(), floor: 0 };
         if self.0.open.fetch_add(1, Ordering::Relaxed) >= self.0.watches_max {
             let message = format!(
                 "MAX_WATCHES ({}) watches are open already: close one, or ask another node",
@@ -257,17 +261,23 @@ enum WatchPhase {
 impl WatchPlace {
     /// The watches that it is one of.
     pub(crate) fn watches(&self) -> Watches {
-        self.0.clone()
+        self.watches.clone()
+    }
+
+    /// The same place for a reader to whom the changes up to `floor` count as purged.
+    pub(crate) fn above(mut self, floor: Version) -> WatchPlace {
+        self.floor = floor;
+        self
     }
 
     /// From where on changes are kept.
     pub(crate) fn purged(&self) -> Purged {
-        Purged { first: self.0.feed().floor() + 1 }
+        Purged { first: self.watches.feed().floor().max(self.floor) + 1 }
     }
 
     /// Waits until every change up to `version` is final. Returns whether that was in time.
     pub(crate) async fn wait_until_final(&self, version: Version, deadline: Instant) -> bool {
-        let state = &*self.0.0;
+        let state = &*self.watches.0;
         loop {
             let dispatched = state.dispatched.notified();
             tokio::pin!(dispatched);
@@ -284,7 +294,10 @@ impl WatchPlace {
 
     /// Opens a watch of the changes above `after`, or from now on.
     pub fn open(self, filter: Filter, after: Option<Version>) -> Result<Watch, Purged> {
-        let state = &*self.0.0;
+        if after.is_some_and(|after| after < self.floor) {
+            return Err(self.purged());
+        }
+        let state = &*self.watches.0;
         let mut registry = state.registry.lock();
         let feed = state.feed.lock();
         if let Some(after) = after {
@@ -295,7 +308,7 @@ impl WatchPlace {
             registry.dispatched = registry.dispatched.max(feed.position());
         }
         registry.last_id += 1;
-        let (id, after) = (registry.last_id, after.unwrap_or_else(|| feed.position()));
+        let (id, after) = (registry.last_id, after.unwrap_or_else(|| feed.position().max(self.floor)));
         drop((registry, feed));
         let phase = WatchPhase::CatchingUp;
         Ok(Watch { place: self, filter, id, mailbox: Arc::default(), after, phase, interruption: None })
@@ -345,13 +358,13 @@ impl Watch {
 
     /// After [`Watched::Lagged`]: returns true if none of the changes that it lacks is for it.
     pub(crate) fn has_missed_nothing(&self) -> bool {
-        self.place.0.resume_from(&self.filter, self.after).is_some()
+        self.place.watches.resume_from(&self.filter, self.after).is_some()
     }
 
     /// Its reader has every change up to this version, or has just been given it.
     pub fn position(&mut self) -> Version {
         // Under this lock nothing is handed out, so whoever has an empty mailbox is as far as all others.
-        let registry = self.place.0.0.registry.lock();
+        let registry = self.place.watches.0.registry.lock();
         let state = self.mailbox.state.lock();
         if self.phase == WatchPhase::Live && state.letters.is_empty() {
             self.after = self.after.max(registry.dispatched);
@@ -401,7 +414,7 @@ impl Watch {
 
     /// Reads a part of the past, or joins those that have caught up. `None`: nothing in that part was for this watch.
     fn catch_up(&mut self) -> Result<Option<Arc<ChangeBatch>>, Purged> {
-        let state = &*self.place.0.0;
+        let state = &*self.place.watches.0;
         let (through, feed) = {
             let mut registry = state.registry.lock();
             if self.id <= registry.last_ended_id {
@@ -437,7 +450,7 @@ impl Watch {
     /// Nothing is handed to it any more.
     fn leave(&mut self, phase: WatchPhase) {
         if self.phase == WatchPhase::Live {
-            self.place.0.0.registry.lock().remove(&self.filter, self.id);
+            self.place.watches.0.registry.lock().remove(&self.filter, self.id);
         }
         self.phase = phase;
     }

@@ -10,6 +10,7 @@
 //! accept.rs        the handshake of an accepted connection
 //! client.rs        what a command trusts
 //! tokens.rs        `AUTH_FILE` and `CLUSTER_TOKEN`, and what a token grants
+//! floor.rs         when the name of a token was first loaded
 //! upkeep.rs        applies changed files, and finds what has stopped working
 //! issue.rs         makes CAs and certificates
 //! save.rs          replaces a file atomically
@@ -17,6 +18,7 @@
 
 mod accept;
 mod client;
+mod floor;
 mod issue;
 mod pem;
 mod reload;
@@ -39,6 +41,8 @@ use tokio::time::Instant;
 use accept::Handshakes;
 pub(crate) use accept::{Accepted, Channel, socket_of};
 pub(crate) use client::ClientTls;
+use floor::AddedNames;
+pub(crate) use floor::Loaded;
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;
 use server::{ForClients, ForPeers, check_separate};
@@ -85,12 +89,25 @@ pub struct Settings {
     pub(crate) allows_plain_peers: bool,
     /// `AUTH_FILE`.
     pub(crate) tokens: Vec<Source>,
+    /// The node listens beyond loopback, and has no `ALLOW_ANONYMOUS`.
+    pub(crate) closes_without_file: bool,
     /// `CLUSTER_TOKEN`.
     pub cluster_token: Option<String>,
     pub(crate) cluster_token_file: Vec<Source>,
 }
 
 impl Settings {
+    /// The tokens of clients. A node that must not be open, and has nothing else to close it, gets an empty list.
+    fn client_tokens(&self) -> Result<Option<Reloaded<Tokens>>, String> {
+        let nobody = || Reloaded::new(Tokens::default(), Vec::new(), Tokens::parse);
+        let needs_list = self.closes_without_file && !self.has_client_ca();
+        Ok(Reloaded::open(&self.tokens, Tokens::parse)?.or_else(|| needs_list.then(nobody)))
+    }
+
+    fn has_client_ca(&self) -> bool {
+        self.clients.len() > 2
+    }
+
     /// Both settings may be given if they agree: an entrypoint may export the variable from the file.
     fn cluster_tokens(&self) -> Result<Option<Reloaded<ClusterTokens>>, String> {
         match (&self.cluster_token, Reloaded::open(&self.cluster_token_file, ClusterTokens::parse)?) {
@@ -129,6 +146,7 @@ struct Parts {
     clients: Option<Reloaded<ForClients>>,
     peers: Option<Reloaded<ForPeers>>,
     tokens: Option<Reloaded<Tokens>>,
+    added_names: AddedNames,
     cluster_tokens: Option<Reloaded<ClusterTokens>>,
     hosts: Mutex<Hosts>,
     /// Why certificates in force do not work.
@@ -145,7 +163,7 @@ impl Security {
         let parts = Parts {
             clients: Reloaded::open(&settings.clients, ForClients::parse)?,
             peers: Reloaded::open(&settings.peers, ForPeers::parse)?,
-            tokens: Reloaded::open(&settings.tokens, Tokens::parse)?,
+            tokens: settings.client_tokens()?,
             cluster_tokens: settings.cluster_tokens()?,
             settings,
             ..Parts::default()
@@ -166,14 +184,18 @@ impl Security {
         self.0.clients.is_some()
     }
 
-    /// Returns true if there is an `AUTH_FILE`.
+    /// Returns true if clients need a token: one of `AUTH_FILE`, or the cluster's.
     pub(crate) fn has_tokens(&self) -> bool {
         self.0.tokens.is_some()
     }
 
+    pub(crate) fn has_auth_file(&self) -> bool {
+        !self.0.settings.tokens.is_empty()
+    }
+
     /// Returns true if clients need a token or a certificate.
     pub(crate) fn authenticates_clients(&self) -> bool {
-        self.has_tokens() || self.0.settings.clients.len() > 2
+        self.has_tokens() || self.0.settings.has_client_ca()
     }
 
     /// Returns true under `PEER_TLS=require`.
@@ -184,6 +206,11 @@ impl Security {
     /// What `token` grants, if `AUTH_FILE` lists it.
     pub(crate) fn grant(&self, token: &[u8]) -> Option<Arc<Grant>> {
         self.0.tokens.as_ref()?.get().find(token)
+    }
+
+    /// When the name of this token was loaded, unless that was at the start.
+    pub(crate) fn loaded(&self, grant: &Grant) -> Option<Loaded> {
+        self.0.added_names.get(&grant.record.name)
     }
 
     pub(crate) fn has_cluster_token(&self) -> bool {
@@ -248,7 +275,7 @@ impl Security {
         let risks = [
             (
                 self.authenticates_clients(),
-                "anybody who reaches it can read and delete every key (set AUTH_FILE)",
+                "anybody who reaches it can read and delete every key (unset ALLOW_ANONYMOUS)",
             ),
             (self.serves_https(), "clients talk to it in clear text (set TLS_CERT)"),
             (self.requires_peer_tls(), "nodes may talk in clear text (set PEER_TLS_CERT)"),

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_client::raw::{tokens_and_comments, trim_token};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
 
@@ -61,22 +61,29 @@ pub(crate) struct Record {
     pub name: String,
     /// What it may do.
     pub role: Role,
-    /// The keys that it may use; all, if there is none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub prefixes: Vec<String>,
+    /// The keys that it may use: all without a list, and none with an empty one.
+    #[serde(default, deserialize_with = "given_list", skip_serializing_if = "Option::is_none")]
+    pub prefixes: Option<Vec<String>>,
     sha256: String,
+}
+
+/// Rejects `null`, which a template gives for a missing list, and which would grant all keys.
+fn given_list<'de, D: Deserializer<'de>>(list: D) -> Result<Option<Vec<String>>, D::Error> {
+    Vec::deserialize(list).map(Some)
 }
 
 impl Record {
     /// `None` for a comment.
     fn parse(line: &str) -> Result<Option<Record>, String> {
-        let record: Record = match line.trim() {
+        let mut record: Record = match line.trim() {
             "" => return Ok(None),
             line if line.starts_with('#') => return Ok(None),
             line if line.starts_with('{') => serde_json::from_str(line).map_err(|error| error.to_string())?,
             // Not quoted: it may be a token.
             _ => return Err("it is no JSON object: add tokens with `quorate token new`".into()),
         };
+        // An admin has all keys in any case.
+        record.prefixes.take_if(|prefixes| prefixes.is_empty() && record.role == Role::Admin);
         record.check().map(|()| Some(record))
     }
 
@@ -84,7 +91,7 @@ impl Record {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
         let is_reserved =
             |prefix: &&String| RESERVED.starts_with(prefix.as_str()) || prefix.starts_with(RESERVED);
-        Err(match self.prefixes.iter().find(is_reserved) {
+        Err(match self.prefixes.iter().flatten().find(is_reserved) {
             _ if self.format != FORMAT => {
                 format!("its format is {}, and this version reads {FORMAT}", self.format)
             }
@@ -93,7 +100,7 @@ impl Record {
             }
             _ if self.name == CLUSTER_NAME => format!("the name {CLUSTER_NAME} stands for CLUSTER_TOKEN"),
             _ if self.digest().is_none() => "sha256 must be 64 hexadecimal digits".into(),
-            _ if self.role == Role::Admin && !self.prefixes.is_empty() => {
+            _ if self.role == Role::Admin && self.prefixes.is_some() => {
                 "an admin can take backups of all keys, so it has no prefixes".into()
             }
             Some(prefix) if prefix.is_empty() => "a prefix is empty: for all keys, give none".into(),
@@ -121,20 +128,6 @@ fn lines(file: &File) -> Result<Vec<(String, Option<Record>)>, String> {
     (1..).zip(file.text.lines()).map(line).collect()
 }
 
-/// A warning if the line of a client's token has `"prefixes":[]`. That reads like no key, and is what remains
-/// when the last prefix is deleted by hand. It stays valid, because a program may have written it for all keys.
-fn emptied_prefixes(line: &str, record: &Record) -> Option<String> {
-    let has_list =
-        || serde_json::from_str::<serde_json::Value>(line).is_ok_and(|line| line["prefixes"].is_array());
-    (record.role != Role::Admin && record.prefixes.is_empty() && has_list()).then(|| {
-        format!(
-            "the token of {} has an empty list of prefixes, which means all keys: give it a prefix, revoke it, or \
-             delete the field if it is to have all keys",
-            record.name
-        )
-    })
-}
-
 /// What one token grants, for as long as the file says so.
 #[derive(Debug)]
 pub(crate) struct Grant {
@@ -146,7 +139,7 @@ pub(crate) struct Grant {
 impl Grant {
     /// One that no file lists.
     pub(crate) fn named(name: &str, role: Role, prefixes: &[&str]) -> Arc<Grant> {
-        let prefixes = prefixes.iter().map(ToString::to_string).collect();
+        let prefixes = (!prefixes.is_empty()).then(|| prefixes.iter().map(ToString::to_string).collect());
         let record = Record { format: FORMAT, name: name.into(), role, prefixes, sha256: String::new() };
         Arc::new(Grant { record, revoked: SetOnce::new() })
     }
@@ -186,25 +179,17 @@ impl Tokens {
     pub(super) fn parse(files: &[File], old: Option<&Tokens>) -> Result<Tokens, String> {
         let (mut tokens, mut warnings) = (HashMap::new(), Vec::new());
         for file in files {
-            for (line, record) in lines(file)? {
-                let Some(mut record) = record else { continue };
+            for record in lines(file)?.into_iter().filter_map(|(_, record)| record) {
                 let (digest, name) = (record.digest().unwrap_or_default(), record.name.clone());
                 let before = old.and_then(|old| old.listed.get(&digest));
-                let old_prefixes = before.map_or(&[][..], |before| &before.0.record.prefixes);
-                let had_prefixes = !old_prefixes.is_empty();
-                match emptied_prefixes(&line, &record) {
-                    // The rest of the file still applies, because it may revoke a token.
-                    Some(warning) if had_prefixes => {
-                        record.prefixes = old_prefixes.to_vec();
-                        warnings
-                            .push(file.wrong(format!("{warning}. It keeps its prefixes until a restart")));
-                    }
-                    Some(warning) => warnings.push(file.wrong(warning)),
-                    None if had_prefixes && record.prefixes.is_empty() => warnings.push(file.wrong(format!(
+                if record.prefixes.is_none()
+                    && before.is_some_and(|before| before.0.record.prefixes.is_some())
+                {
+                    warnings.push(file.wrong(format!(
                         "the last change has given the token of {name} all keys instead of its prefixes"
-                    ))),
-                    None => {}
+                    )));
                 }
+
                 let kept = before.filter(|kept| kept.0.record == record).cloned();
                 let new = || Arc::new(Listed(Arc::new(Grant { record, revoked: SetOnce::new() })));
                 if tokens.insert(digest, kept.unwrap_or_else(new)).is_some() {
@@ -215,6 +200,11 @@ impl Tokens {
         let digest =
             digest(tokens.values().map(|listed| serde_json::to_vec(&listed.0.record).unwrap_or_default()));
         Ok(Tokens { listed: tokens, digest, warnings })
+    }
+
+    /// The names of the tokens. One that is being rotated comes twice.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.listed.values().map(|listed| &*listed.0.record.name)
     }
 
     pub(super) fn count(&self) -> usize {
@@ -305,13 +295,13 @@ impl TokenFile {
         self.lines.iter().filter_map(|(_, record)| record.as_ref())
     }
 
-    /// What may grant more than was meant.
-    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.lines.iter().filter_map(|(line, record)| emptied_prefixes(line, record.as_ref()?))
-    }
-
     /// Adds a new token, and returns it.
-    pub(crate) fn add(&mut self, name: &str, role: Role, prefixes: Vec<String>) -> Result<String, String> {
+    pub(crate) fn add(
+        &mut self,
+        name: &str,
+        role: Role,
+        prefixes: Option<Vec<String>>,
+    ) -> Result<String, String> {
         let token = format!("qt_{}", random_hex(32)?);
         let record = Record {
             format: FORMAT,
@@ -361,7 +351,7 @@ mod tests {
     fn format_1_opens_and_only_changed_lines_are_revoked() {
         let first = parse(&FIXTURE.replace('\n', "\r\n"), None).unwrap();
         let (app, root) = (first.find(b"app-token").unwrap(), first.find(b"root-token").unwrap());
-        assert_eq!((app.record.role, &app.record.prefixes), (Role::Write, &vec!["app/".to_owned()]));
+        assert_eq!((app.record.role, &app.record.prefixes), (Role::Write, &Some(vec!["app/".to_owned()])));
         assert!(first.find(app.record.sha256.as_bytes()).is_none(), "a hash is no token");
         let _second = parse(&FIXTURE.replace("app/", "app/1/"), Some(&first)).unwrap();
         drop(first);
@@ -370,15 +360,17 @@ mod tests {
 
     /// Keeps out a token that got all keys in silence.
     #[test]
-    fn deleting_the_last_prefix_is_ignored_or_reported() {
-        let (emptied, without) =
-            (FIXTURE.replace("\"app/\"", ""), FIXTURE.replace("\"prefixes\":[\"app/\"],", ""));
+    fn an_empty_list_grants_no_key_and_a_deleted_one_is_reported() {
+        let emptied = FIXTURE.replace("\"app/\"", "");
         let first = parse(FIXTURE, None).unwrap();
-        let edited = parse(&emptied, Some(&first)).unwrap();
-        assert!(edited.digest == first.digest && edited.warnings[0].contains("app has an empty list"));
-        let only_app = emptied.lines().find(|line| line.contains("[]")).unwrap();
-        assert_eq!(parse(only_app, Some(&edited)).unwrap().count(), 1, "the others are revoked");
-        assert!(parse(&emptied, None).unwrap().warnings[0].contains("app has an empty list"));
+        for old in [None, Some(&first)] {
+            let app = parse(&emptied, old).unwrap().find(b"app-token").unwrap();
+            assert_eq!(app.record.prefixes, Some(Vec::new()));
+        }
+        let admin = parse(&emptied.replace("write", "admin"), None).unwrap().find(b"app-token").unwrap();
+        assert_eq!(admin.record.prefixes, None);
+
+        let without = FIXTURE.replace("\"prefixes\":[\"app/\"],", "");
         assert!(parse(&without, Some(&first)).unwrap().warnings[0].contains("app all keys"));
         assert!(first.warnings.is_empty() && parse(&without, None).unwrap().warnings.is_empty());
     }
@@ -410,6 +402,7 @@ mod tests {
         for (right, wrong, expected) in [
             ("prefixes", "prefix", "line 2: unknown field"),
             ("app/", "", "is empty"),
+            ("[\"app/\"]", "null", "invalid type: null"),
             ("app/", "_", "overlaps"),
             ("app/", "_quorate/retry/", "overlaps"),
             ("write", "admin", "no prefixes"),

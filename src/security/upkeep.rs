@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::pem::Expiry;
 use super::reload::Reloaded;
 use super::server::{check_separate, check_successor};
-use super::{Channel, PLAIN_TIME, Parts, Security};
+use super::{Channel, Loaded, PLAIN_TIME, Parts, Security};
 
 /// The time between two readings of the files. A change applies once two in a row agree.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,7 +34,7 @@ pub(crate) struct SecurityStatus {
     pub digests: BTreeMap<&'static str, String>,
     /// The cluster tokens that it accepts. They have no digest, because people choose them, and a weak one could be guessed from it.
     pub cluster_tokens: usize,
-    /// There is an `AUTH_FILE`.
+    /// Clients need a token.
     pub has_tokens: bool,
     /// Why changed files are not in force.
     pub rejected: Vec<String>,
@@ -71,16 +71,17 @@ impl Security {
     }
 
     fn has_files(&self) -> bool {
-        self.has_tls() || self.has_tokens() || !self.0.settings.cluster_token_file.is_empty()
+        self.has_tls() || self.has_auth_file() || !self.0.settings.cluster_token_file.is_empty()
     }
 
-    /// Applies changes of the files, for ever. Ends at once if there are none.
-    pub(crate) async fn follow_files(self) {
+    /// Applies changes of the files, for ever. Ends at once if there are none. `now` tells how far the node is.
+    pub(crate) async fn follow_files(self, now: impl Fn() -> Loaded + Clone + Send + 'static) {
         while self.has_files() {
             sleep(READ_INTERVAL).await;
             let parts = self.0.clone();
+            let now = now.clone();
             // It fails only if the runtime ends.
-            drop(tokio::task::spawn_blocking(move || parts.refresh()).await);
+            drop(tokio::task::spawn_blocking(move || parts.refresh(now)).await);
         }
     }
 
@@ -100,6 +101,7 @@ impl Security {
         let roots =
             clients.iter().flat_map(|files| &files.roots).chain(peers.iter().map(|files| &files.roots));
         let digests = roots.clone().map(|roots| (roots.expiry.setting, roots.digest.clone()));
+        let auth_file = tokens.as_ref().filter(|_| self.has_auth_file());
         let plain_peers = plain_peers.lock();
         let lately = plain_peers.iter().filter(|(_, at)| at.elapsed() < PLAIN_TIME * 2);
         Some(SecurityStatus {
@@ -108,9 +110,7 @@ impl Security {
                 .chain(roots.map(|roots| &roots.expiry))
                 .cloned()
                 .collect(),
-            digests: digests
-                .chain(tokens.iter().map(|file| ("AUTH_FILE", file.get().digest.clone())))
-                .collect(),
+            digests: digests.chain(auth_file.map(|file| ("AUTH_FILE", file.get().digest.clone()))).collect(),
             cluster_tokens: cluster_tokens.as_ref().map_or(0, |file| file.get().accepted.count()),
             has_tokens: self.has_tokens(),
             rejected: rejected.collect(),
@@ -123,7 +123,7 @@ impl Security {
 
 impl Parts {
     /// Blocks.
-    fn refresh(&self) {
+    fn refresh(&self, now: impl Fn() -> Loaded) {
         let Parts { clients, peers, tokens, cluster_tokens, .. } = self;
         let Hosts { for_clients, advertised, called: [by_peers, by_clients] } = self.hosts.lock().clone();
         if let Some(files) = clients {
@@ -147,7 +147,12 @@ impl Parts {
                 clients.iter().try_for_each(|clients| check_separate(&clients.get(), new))
             });
         }
-        tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
+        if let Some(file) = tokens {
+            file.refresh(|new| {
+                self.added_names.note(&file.get(), new, &now());
+                Ok(())
+            });
+        }
         cluster_tokens.iter().for_each(|file| file.refresh(|_| Ok(())));
         self.find_defects();
     }

@@ -113,7 +113,8 @@ impl Relay {
         if let Some(Ok(cluster_id)) = (self.cluster_id)().map(HeaderValue::try_from) {
             headers.insert(CLUSTER_ID, cluster_id);
         }
-        if self.security.has_tokens() && headers.contains_key(AUTHORIZATION) {
+        // The cluster's token has all rights, so it may reach a node that checks none.
+        if self.security.has_auth_file() && headers.contains_key(AUTHORIZATION) {
             headers.insert(CHECK_HEADER, HeaderValue::from_static("1"));
         }
         if let Some(Ok(trace)) = TraceContext::current().map(|trace| trace.as_str().try_into()) {

@@ -1,4 +1,4 @@
-// The entry of a node that has an AUTH_FILE: asks for a token, and starts the page once the node accepts one.
+// The entry of a node that demands tokens: asks for a token, and starts the page once the node accepts one.
 import { $, say } from "../core/dom.js";
 import { currentToken, replaceToken } from "../core/token.js";
 

@@ -84,8 +84,11 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
     if args.print {
         return print(&format!("{}\n", words.join("\n")));
     }
-    if let Some(Security { expires_in_days, tokens, .. }) = &health.security {
-        let mut needed = expires_in_days.keys().map(String::as_str).chain(tokens.then_some("AUTH_FILE"));
+    let has_auth_file =
+        health.security.as_ref().is_some_and(|security| security.digests.contains_key("AUTH_FILE"));
+    if let Some(Security { expires_in_days, .. }) = &health.security {
+        let mut needed =
+            expires_in_days.keys().map(String::as_str).chain(has_auth_file.then_some("AUTH_FILE"));
         if let Some(missing) = needed.find(|name| env_value(name).is_none()) {
             let message = format!(
                 "the follower has {}, and the new leader would lack it: set it; nothing was started",
@@ -100,7 +103,7 @@ pub(crate) async fn promote(mut args: PromoteArgs) -> Result<(), CliError> {
         serve.env_remove(name);
     }
     // Without AUTH_FILE, the only token there is, is the cluster's.
-    if !health.security.as_ref().is_some_and(|security| security.tokens) {
+    if !has_auth_file {
         let (token, file) = (args.target.identity.token, args.target.identity.token_file);
         if token.is_some() || file.is_some() {
             serve

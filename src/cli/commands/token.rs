@@ -57,7 +57,6 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
     let path = file.ok_or_else(|| CliError::Usage("name the file of tokens: --file, or AUTH_FILE".into()))?;
     let may_be_new = matches!(action, Action::New { .. } | Action::Init);
     let mut file = TokenFile::open(&path, may_be_new).map_err(CliError::Usage)?;
-    file.warnings().for_each(|warning| remark(&warning));
     let newest = |name: &str| {
         let found = file.records().rfind(|record| record.name == name).cloned();
         found.ok_or_else(|| {
@@ -70,7 +69,7 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
                 "{name} has a token already: rotate or revoke that one"
             )));
         }
-        Action::New { name, role, prefixes } => (name, role, prefixes),
+        Action::New { name, role, prefixes } => (name, role, (!prefixes.is_empty()).then_some(prefixes)),
         Action::Rotate { name } => newest(&name).map(|record| (record.name, record.role, record.prefixes))?,
         Action::List => return print(&list(&file)),
         Action::Init if path.exists() => return Ok(()),
@@ -95,12 +94,12 @@ pub(crate) fn token(TokenArgs { action, file }: TokenArgs) -> Result<(), CliErro
 fn list(file: &TokenFile) -> String {
     let mut rows = vec![["NAME", "ROLE", "PREFIXES"].map(String::from)];
     rows.extend(file.records().map(|record| {
-        let prefixes = Vec::from_iter(record.prefixes.iter().map(|prefix| shown_key(prefix))).join(" ");
-        [
-            record.name.clone(),
-            record.role.to_string(),
-            if prefixes.is_empty() { "(all keys)".into() } else { prefixes },
-        ]
+        let prefixes = match record.prefixes.as_deref() {
+            None => "(all keys)".into(),
+            Some([]) => "(no keys)".into(),
+            Some(prefixes) => Vec::from_iter(prefixes.iter().map(|prefix| shown_key(prefix))).join(" "),
+        };
+        [record.name.clone(), record.role.to_string(), prefixes]
     }));
     table(&rows)
 }

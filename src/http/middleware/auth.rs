@@ -29,7 +29,7 @@ const SENDER: HeaderName = HeaderName::from_static(SENDER_HEADER);
 pub(crate) enum Principal {
     /// Anybody who reaches the port.
     Anybody,
-    /// A client, which needs a token of this role if there is an `AUTH_FILE`.
+    /// A client, which needs a token of this role if the node asks for tokens.
     Client(Role),
     /// Somebody who may change the cluster: an admin, or the holder of `CLUSTER_TOKEN`. Anybody, if there is neither.
     Operator,
@@ -108,7 +108,7 @@ pub(super) fn passes_unaudited(api: &Api, access: Access<'_>, request: &Request)
     !api.security.has_tokens() && judge(api, access, request.headers()).is_ok()
 }
 
-/// Passes a request to `next` if it may, and with `AUTH_FILE` audits it.
+/// Passes a request to `next` if it may, and audits it if the node asks for tokens.
 pub(super) async fn authorize<Next: Future<Output = Response>>(
     api: &Api,
     access: Access<'_>,
@@ -251,17 +251,23 @@ fn judge(
         _ if !headers.contains_key(AUTHORIZATION) && route == Some("/api/status") && is_from_node() => {
             Caller::Nobody
         }
-        Principal::Client(role) => {
-            identify(api, headers).and_then(|caller| caller.check_role(role).map(|()| caller))?
-        }
-        Principal::Operator => {
-            identify(api, headers).and_then(|caller| caller.check_role(Role::Admin).map(|()| caller))?
-        }
+        Principal::Client(role) => holder_of(role, api, headers)?,
+        Principal::Operator => holder_of(Role::Admin, api, headers)?,
     };
     hosts::rejection(&api.allowed_hosts, headers).map_or(Ok(caller), Err)
 }
 
-/// The caller by `AUTH_FILE`. Fails for a token that is not valid.
+/// The caller, if its token has at least this role.
+fn holder_of(role: Role, api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
+    let caller = identify(api, headers).and_then(|caller| caller.check_role(role).map(|()| caller));
+    if caller.is_err() && !api.security.has_auth_file() {
+        // This error names the only token that would do.
+        check_cluster_token(api, bearer(headers))?;
+    }
+    caller
+}
+
+/// The caller by its token. Fails for a token that is not valid.
 fn identify(api: &Api, headers: &HeaderMap) -> Result<Caller, ApiError> {
     let Some(token) = bearer(headers) else { return Ok(Caller::Nobody) };
     let grant = api.security.grant(token).or_else(|| api.security.cluster_grant(token));

@@ -22,7 +22,7 @@ tokio::task_local! {
 /// Who has sent a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Caller {
-    /// There is no `AUTH_FILE`, so all keys are open.
+    /// The node asks for no token, so all keys are open.
     Anybody,
     /// It has shown no token.
     Nobody,
@@ -56,7 +56,7 @@ impl Caller {
         match self {
             Caller::Anybody => None,
             Caller::Nobody => Some(&[]),
-            Caller::Holder(grant) => Some(&*grant.record.prefixes).filter(|prefixes| !prefixes.is_empty()),
+            Caller::Holder(grant) => grant.record.prefixes.as_deref(),
         }
     }
 
@@ -135,10 +135,10 @@ impl Caller {
     }
 
     fn outside(&self) -> ApiError {
-        self.forbidden(&format!(
-            "may use only keys that begin with one of {:?}",
-            self.prefixes().unwrap_or_default()
-        ))
+        match self.prefixes().unwrap_or_default() {
+            [] => self.forbidden("has an empty list of prefixes, and may use no key"),
+            prefixes => self.forbidden(&format!("may use only keys that begin with one of {prefixes:?}")),
+        }
     }
 
     fn forbidden(&self, why: &str) -> ApiError {

@@ -27,7 +27,7 @@ pub(super) fn description() -> OpenApi {
     let components = ComponentsBuilder::new().schema_from::<errors::ErrorResponse>().schemas_from_iter(parts);
     let components =
         components.security_scheme("cluster_token", token.clone()).security_scheme("token", token).build();
-    // Either of them: without AUTH_FILE a node asks clients for none.
+    // Either of them: an open node asks clients for none.
     let security = [SecurityRequirement::default(), SecurityRequirement::new("token", Vec::<String>::new())];
     OpenApiBuilder::new().info(info).security(Some(security)).components(Some(components)).build()
 }
@@ -35,7 +35,7 @@ pub(super) fn description() -> OpenApi {
 /// Adds to each operation what is rejected before the operation is known, and to each error its body.
 pub(super) fn add_common_errors(openapi: &mut OpenApi) {
     let body = Content::new(Some(Ref::from_schema_name(errors::ErrorResponse::name())));
-    let common = "The request's headers are rejected: 400, 417 or 501; or its path or method: 404, 405; or, with AUTH_FILE, its token: 401, 403; or its header quorate-cluster-id is not that of this node: 409, 503. Malformed or oversized HTTP gets 400, 414 or 431 without a body";
+    let common = "The request's headers are rejected: 400, 417 or 501; or its path or method: 404, 405; or, if the node asks for one, its token: 401, 403; or its header quorate-cluster-id is not that of this node: 409, 503. Malformed or oversized HTTP gets 400, 414 or 431 without a body";
     for item in openapi.paths.paths.values_mut() {
         for operation in
             [&mut item.get, &mut item.post, &mut item.put, &mut item.delete].into_iter().flatten()

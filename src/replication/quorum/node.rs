@@ -359,6 +359,15 @@ impl Quorum {
         }
     }
 
+    /// See [`Replication::recovered`](crate::replication::Replication::recovered).
+    pub(crate) fn recovered(&self) -> Version {
+        match &*self.0 {
+            // Its history, backlog and feed begin above what it has adopted.
+            Side::Leader(_) => 0,
+            Side::Follower(node) => node.recovered(),
+        }
+    }
+
     /// Takes a place for a watch.
     pub fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
         match &*self.0 {

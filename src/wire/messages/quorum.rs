@@ -261,6 +261,9 @@ pub(crate) struct HeartbeatRequest {
     pub stable: Version,
     /// The leader serves: memberships of earlier epochs need no longer be honoured.
     pub serving: bool,
+    /// The leader's `HEARTBEAT_INTERVAL`, by which a follower judges its silence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval_ms: Option<u64>,
     /// For the next leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graces: Option<GraceReport>,

@@ -236,7 +236,7 @@ async fn stalled_handshakes_end_and_delay_only_their_own_address() {
 
 #[test]
 fn a_node_that_is_open_beyond_loopback_warns() {
-    let mut secured = Secured::new("quorum", &[("HOST", "0.0.0.0")]);
+    let mut secured = Secured::new("quorum", &[("HOST", "0.0.0.0"), ("ALLOW_ANONYMOUS", "1")]);
     secured.cluster.nodes[1].start();
     secured.node(1).wait_for_log("can read and delete every key");
 }

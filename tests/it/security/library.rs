@@ -7,7 +7,7 @@ use quorate_client::{Cause, Client, Consistency};
 
 use super::Secured;
 use crate::client::{keys_become, run};
-use crate::support::processes::TIME_LIMIT;
+use crate::support::processes::{TIME_LIMIT, dead_url};
 
 /// Keeps out a client that must be restarted for a new token or CA, or that follows a 421 into clear text.
 #[test]
@@ -64,5 +64,17 @@ fn a_token_with_a_prefix_may_queue_for_its_own_locks_only() {
             assert!(store.put(other, 0).await.unwrap_err().is(Cause::Denied), "{other}");
             assert!(store.list(other).await.unwrap_err().is(Cause::Denied), "{other}");
         }
+    });
+}
+
+#[test]
+fn debug_output_shows_no_token() {
+    let store = Client::builder().urls([dead_url()]).token("qt_secret").build().unwrap();
+    let store = store.with_timeout(Duration::from_millis(100));
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let calls =
+            format!("{store:?} {:?} {:?} {:?}", store.get("k"), store.lock("k"), store.watch_prefix(""));
+        let shown = format!("{calls} {:?}", store.put("k", 1).await.unwrap_err());
+        assert!(!shown.contains("qt_secret"), "{shown}");
     });
 }

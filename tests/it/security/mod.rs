@@ -2,10 +2,12 @@
 
 mod audit;
 mod certificates;
+mod closed;
 mod consul;
 mod departures;
 mod issuing;
 mod library;
+mod past;
 mod prefixes;
 mod rotation;
 mod routes;

@@ -157,3 +157,26 @@ fn the_log_has_a_line_for_each_denied_or_administrative_request_and_no_secret() 
         }
     }
 }
+
+/// Shows G22.
+#[test]
+fn an_empty_list_of_prefixes_grants_no_key() {
+    let mut secured = Secured::configured("quorum", &[]);
+    let app = secured.caller("app", "write", &["app/"]);
+    let text = std::fs::read_to_string(secured.path("tokens")).unwrap();
+    std::fs::write(secured.path("tokens"), text.replace(r#""app/""#, "")).unwrap();
+    secured.start();
+
+    let write = r#"{"key":"app/k","value":1}"#;
+    secured.root.done(secured.node(0), "POST /write", write);
+    for (request, body) in
+        [("GET /read?key=app/k", ""), ("GET /data", ""), ("GET /history", ""), ("POST /write", write)]
+    {
+        let (status, text) = app.ask(secured.node(0), request, body);
+        assert!(status == 403 && text.contains("may use no key"), "{request}: {text}");
+    }
+    assert_eq!(app.done(secured.node(0), "GET /api/whoami", "")["all_keys"], false);
+
+    secured.command(&["token", "rotate", "--name", "app"]);
+    assert_eq!(secured.command(&["token", "list"]).matches("(no keys)").count(), 2);
+}

@@ -24,7 +24,7 @@ impl Secrets {
         let mut secrets = Secrets { directory, credentials: Credentials::default() };
         let mut tokens = TokenFile::open(&secrets.tokens(), true)?;
         tokens.revoke(ADMIN, false);
-        let token = Some(Token::fixed(tokens.add(ADMIN, Role::Admin, Vec::new())?));
+        let token = Some(Token::fixed(tokens.add(ADMIN, Role::Admin, None)?));
         tokens.save()?;
         let tls = Some(ClientTls::load(Some(&Source { name: "the CA", path: secrets.ca() }), None)?);
         secrets.credentials = Credentials { token, tls, is_https_only: true };

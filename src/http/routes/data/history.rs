@@ -136,7 +136,8 @@ impl HistoryState<'_> {
 /// The newest changes of a key, or of all keys with a prefix, each with the value that it replaced.
 ///
 /// A node keeps KEY_HISTORY_BYTES of changes in memory, and drops the oldest transactions first, and whole. It loses
-/// them when it receives a snapshot or restarts, except for what a raft member replays from its log.
+/// them when it receives a snapshot or restarts, except for what a raft member replays from its log. Unless it is
+/// an admin's, a token sees only the changes since this node has known it.
 ///
 /// It leaves out writes that change neither value nor TTL, the node's own records, and the keys that a lease or a
 /// session holds. A change between such a key and an ordinary one is shown, with `held` in place of that value.
@@ -174,6 +175,7 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
         Ok(view) => view,
         Err(failure) => return read_at_leader(&api, &head, failure.into()).await,
     };
+    let view = view.above(api.floor()?.unwrap_or_default().version);
     let history_id = api.replication.history_id();
     check_history(history_id.as_deref(), &head.headers, &query)?;
 

@@ -48,12 +48,9 @@ pub(crate) fn retry_key_of(
     let ttl = Ttl::new(api.limits.idempotency_ttl).ok_or_else(|| {
         ApiError::new(Code::Internal, "IDEMPOTENCY_TTL is no time to live; nothing was stored")
     })?;
-    let retry = RetryKey::new(
-        api.caller().retry_name(name).as_deref().unwrap_or(name),
-        &parts,
-        ttl,
-        api.limits.idempotency_max,
-    );
+    // Without the file all clients are one, and a retry must be recognised at an open node of the cluster too.
+    let own_name = if api.security.has_auth_file() { api.caller().retry_name(name) } else { None };
+    let retry = RetryKey::new(own_name.as_deref().unwrap_or(name), &parts, ttl, api.limits.idempotency_max);
     check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
     Ok(Some(Box::new(retry)))

@@ -143,6 +143,7 @@ impl WatchEvent<'_> {
 /// **History.** A node keeps WATCH_HISTORY_BYTES of changes. It loses them when it restarts or receives a snapshot, and in quorum
 /// mode when the leader restarts. A position more than one above the leader's version gets 410. A node that merely lags, or
 /// cannot ask a leader yet, waits. The stream ends if the position proves wrong, or if the node's history changes.
+/// Unless it is an admin's, a token also gets 410 for a position from before this node knew it.
 /// A 410 has `resume_from` if the node knows that none of the keys has changed between the position and that version.
 ///
 /// **Isolated nodes.** A node that cannot stay current ends its watches with `unavailable`, and rejects new ones with 503. A long
@@ -191,6 +192,8 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         api.turns.admit(usize::MAX).await?;
     }
     let place = api.replication.enter_watch()?;
+    let floor = api.floor()?.unwrap_or_default().version;
+    let place = place.above(floor);
     let history_id = api.replication.history_id();
     check_history(history_id.as_deref(), &head.headers, &query)
         .map_err(|gone| gone.with("first", place.purged().first))?;
@@ -212,8 +215,8 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
     let watches = place.watches();
     let opened = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after)).map_err(
         |purged| match after.and_then(|after| watches.resume_from(&filter, after)) {
-            Some(version) => ApiError::from(purged).with("resume_from", version),
-            None => purged.into(),
+            Some(version) if version >= floor => ApiError::from(purged).with("resume_from", version),
+            _ => purged.into(),
         },
     )?;
     let mut watch = Watch::new(opened, caller, history_id.clone(), bytes_as);

@@ -484,7 +484,7 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
 /// `cluster_id` and `history_id` appear once the node knows them. Both are new after a total data loss or a restore. A forced
 /// recovery renews `history_id`, and in raft mode `cluster_id` too.
 #[utoipa::path(get, path = "/health", tag = "cluster",
-    responses((status = 200, description = "`status` says how it is; with AUTH_FILE, a request without a token gets nothing else", body = HealthResponse)))]
+    responses((status = 200, description = "`status` says how it is; if the node asks for tokens, a request without one gets nothing else", body = HealthResponse)))]
 pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     if api.caller().is_nobody() {
         return serialized(&serde_json::json!({"status": condition_name(api.status().condition)}), 0);

@@ -17,14 +17,16 @@ use crate::security::SecurityStatus;
 struct WhoAmIResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
-    /// The token's name; `null` if this node has no `AUTH_FILE`.
+    /// The token's name; `null` if this node asks for none.
     #[schema(required = true)]
     name: Option<&'a str>,
     /// `read`, `write` or `admin`
     #[schema(required = true)]
     role: Option<String>,
-    /// The keys that it may use begin with one of these; empty for all keys.
+    /// The keys that it may use begin with one of these; empty for all keys, and for none.
     prefixes: Vec<String>,
+    /// Whether it may use all keys.
+    all_keys: bool,
 }
 
 /// The name, role and prefixes of the token that is sent.
@@ -38,7 +40,8 @@ pub(crate) async fn whoami(State(api): State<Arc<Api>>) -> Response {
         node_id: &api.node_id,
         name: record.map(|record| &*record.name),
         role: record.map(|record| record.role.to_string()),
-        prefixes: record.map(|record| record.prefixes.clone()).unwrap_or_default(),
+        prefixes: record.and_then(|record| record.prefixes.clone()).unwrap_or_default(),
+        all_keys: !caller.is_restricted(),
     };
     serialized(&response, 0)
 }

@@ -29,7 +29,7 @@ use crate::http::openapi::parameters::Base64;
 use crate::http::turns::SMALL_BYTES_MAX;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{
-    LOG_LINE_BYTES, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
+    LOG_LINE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
 use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, ModeStatus, NodeView};
@@ -129,6 +129,9 @@ struct NodeResponse {
     /// `true` for a read replica: a learner that never votes. Absent otherwise.
     #[serde(skip_serializing_if = "is_false")]
     replica: bool,
+    /// `true` at a leader with DURABILITY=disk for a follower that has no disk. Absent otherwise.
+    #[serde(skip_serializing_if = "is_false")]
+    without_disk: bool,
     /// `up`, `catching_up`, `down`, or `unknown`: only a leader hears from all
     state: &'static str,
     #[serde(flatten)]
@@ -180,9 +183,11 @@ impl StatusResponse<'_> {
             of_peer.or(own).as_deref().map(BuildResponse::new)
         };
         let writes = api.writes(&status);
-        let restarts: Vec<_> = status.nodes.iter().map(|node| status.restart_advice(node)).collect();
-        let ClusterView { condition, message, role, version, leader, write_quorum, nodes, mode, .. } = status;
-        let is_raft = matches!(mode, ModeStatus::Member(_));
+        let respond = |node: &NodeView| {
+            NodeResponse::new(build_of(node), api.client_url(&node.url), node.clone(), &status)
+        };
+        let nodes = status.nodes.iter().map(respond).collect();
+        let ClusterView { condition, message, role, version, leader, write_quorum, mode, .. } = status;
         StatusResponse {
             status: condition_name(condition),
             node_id,
@@ -199,11 +204,7 @@ impl StatusResponse<'_> {
             message,
             verdict: writes.verdict(),
             writes: writes.into(),
-            nodes: (nodes.into_iter().zip(restarts))
-                .map(|(node, restart)| {
-                    NodeResponse::new(build_of(&node), api.client_url(&node.url), node, restart, is_raft)
-                })
-                .collect(),
+            nodes,
             build: BuildResponse::new(versions.own()),
         }
     }
@@ -238,9 +239,11 @@ impl NodeResponse {
         build: Option<BuildResponse>,
         client_url: String,
         node: NodeView,
-        restart: Option<RestartAdvice>,
-        is_raft: bool,
+        status: &ClusterView,
     ) -> NodeResponse {
+        let restart = status.restart_advice(&node);
+        let without_disk = status.lacks_disk(&node);
+        let is_raft = matches!(status.mode, ModeStatus::Member(_));
         let NodeView {
             node_id,
             url,
@@ -258,6 +261,7 @@ impl NodeResponse {
             false => PositionResponse::Quorum { acked_version: position },
         };
         NodeResponse {
+            without_disk,
             node_id,
             url,
             client_url,
@@ -456,6 +460,7 @@ impl From<LogLine> for LineResponse {
 ///
 /// A page ends after 4 MiB. An idempotent or leased write is a `write`, not a `txn`. In quorum mode the log is the leader's
 /// backlog, with versions as indexes and epochs as terms. In raft mode, only the newest 65,536 entries show their versions.
+/// Unless it is an admin's, a token sees only the entries since this node has known it.
 #[utoipa::path(get, path = "/api/logs", tag = "cluster",
     params(
         ("from" = Option<u64>, Query, description = "The first index; without it, the newest entries are returned"),
@@ -484,7 +489,13 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         }
     };
     let range = LogRange { from: query.number("from", 0)?, lines_max };
+    let first_visible = api.floor()?.map_or(0, |floor| floor.index + 1);
     let LogPage { first, end, next, lines } = read_log(&api, range).await?;
+    let first = first.max(first_visible);
+    if range.from.is_some_and(|from| from < first) {
+        return Err(LogError::Purged { first }.into());
+    }
+
     let caller = api.caller();
     let answer = LogsResponse {
         status: "success",
@@ -494,6 +505,7 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         next,
         entries: lines
             .into_iter()
+            .filter(|line| line.index >= first)
             .map(LineResponse::from)
             .filter(|line| line.is_visible(&caller))
             .map(|line| line.showing(bytes_as))

@@ -57,9 +57,13 @@ pub(crate) struct FollowerNode {
 struct FollowerCore {
     follower: Follower,
     last_contact: Option<Instant>,
+    /// The time between the leader's heartbeats. Until one has told it, this node's own setting stands in.
+    leader_interval: Duration,
     /// The version up to which everything is final, according to the last heartbeat.
     stable: Version,
-    /// What that heartbeat said of outages, and its epoch.
+    /// How far the data went that this node has loaded from its disk.
+    loaded: Option<(Epoch, Version)>,
+    /// What the last heartbeat said of outages, and its epoch.
     graces: Option<(Epoch, Graces)>,
     /// A whole snapshot has replaced the store, and may not be on disk yet.
     is_replaced: bool,
@@ -73,6 +77,7 @@ impl FollowerNode {
         let (watches, expirations) = (Watches::new(&limits), Expirations::default());
         env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
         let follower = Follower::new(env.node_id.clone(), incarnation, watches.clone(), expirations.clone());
+        let leader_interval = limits.heartbeat_interval;
         FollowerNode {
             limits,
             env,
@@ -80,7 +85,9 @@ impl FollowerNode {
             core: Mutex::new(FollowerCore {
                 follower,
                 last_contact: None,
+                leader_interval,
                 stable: 0,
+                loaded: None,
                 graces: None,
                 is_replaced: false,
             }),
@@ -113,7 +120,12 @@ impl FollowerNode {
             Some((epoch, version)) => tracing::info!(%epoch, version, "the data directory is loaded"),
             None => node.hash_check.clear(),
         }
-        Ok(FollowerNode { core: Mutex::new(FollowerCore { follower, ..core }), disk: Some(disk), ..node })
+        let loaded = follower.position();
+        Ok(FollowerNode {
+            core: Mutex::new(FollowerCore { follower, loaded, ..core }),
+            disk: Some(disk),
+            ..node
+        })
     }
 
     pub(crate) fn incarnation(&self) -> Incarnation {
@@ -235,6 +247,16 @@ impl FollowerNode {
         }
     }
 
+    /// The version that this follower has loaded from its disk, while it is in that epoch. What it has missed
+    /// comes in a snapshot, with which its feed begins anew.
+    pub(crate) fn recovered(&self) -> Version {
+        let core = self.core.lock();
+        match (core.loaded, core.follower.position()) {
+            (Some((loaded, version)), Some((epoch, _))) if loaded == epoch => version,
+            _ => 0,
+        }
+    }
+
     /// Checks that this follower holds a whole store of the epoch that it follows.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
         self.hash_check.check_trusted()?;
@@ -270,7 +292,7 @@ impl FollowerNode {
 
     /// The number of heartbeats that should have arrived in this time.
     pub(crate) fn missed(&self, since_contact_ms: u64) -> u32 {
-        let interval_ms = millis(self.limits.heartbeat_interval);
+        let interval_ms = millis(self.core.lock().leader_interval);
         u32::try_from(since_contact_ms / interval_ms.max(1)).unwrap_or(u32::MAX)
     }
 
@@ -381,7 +403,7 @@ impl FollowerNode {
     pub(crate) fn status(&self) -> ClusterView {
         let core = self.core.lock();
         let since_contact = core.last_contact.map(|at| at.elapsed());
-        let time_limit = self.limits.down_after();
+        let time_limit = self.silence_max(&core);
         let lost = self.disk.as_ref().and_then(FollowerDisk::lost);
         let damaged = self.disk.as_ref().filter(|disk| disk.damage().is_some());
         let (condition, message) = match (core.follower.complete(), since_contact) {

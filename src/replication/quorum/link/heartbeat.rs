@@ -9,6 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Link;
 use crate::replication::flow::window::{RoundTrips, Window};
+use crate::replication::outcome::millis;
 use crate::replication::quorum::leader::{Core, Phase};
 use crate::replication::quorum::progress::Brought;
 use crate::replication::quorum::recovery::is_overlooked;
@@ -127,6 +128,7 @@ impl Link {
                 floor: core.backlog.floor(),
                 stable: self.shared.final_version(&core),
                 serving: matches!(core.phase, Phase::Serving),
+                interval_ms: Some(millis(self.shared.settings.limits.heartbeat_interval)),
                 graces,
             };
             // Rounds asked for from here on are not confirmed by this heartbeat: it has left.

@@ -28,7 +28,7 @@ use openraft::EntryPayload;
 use openraft::async_runtime::WatchSender;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use parking_lot::{Mutex, RwLock};
-pub(crate) use reader::{Applied, Reader};
+pub(crate) use reader::Reader;
 use tokio::time::Instant;
 
 use super::snapshot::record::SnapshotHead;
@@ -39,6 +39,7 @@ use super::types::runtime;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
 use crate::replication::expiry::Expirations;
+use crate::replication::history::Applied;
 use crate::replication::key_history::{Applying, KeyHistory};
 use crate::replication::storage::disk::Disk;
 use crate::replication::storage::{Database, Directory};
@@ -70,6 +71,8 @@ pub(crate) struct Machine {
     has_caught_up: bool,
     /// Tells it so: see [`Peers::is_current`](super::network::peers::Peers::is_current).
     is_current: Arc<AtomicBool>,
+    /// The last of those entries.
+    replayed: Arc<Mutex<Applied>>,
     expirations: Expirations,
     /// See [`Reader::kept`].
     kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
@@ -97,6 +100,7 @@ impl Machine {
             key_history: KeyHistory::new(0),
             has_caught_up: false,
             is_current: Arc::default(),
+            replayed: Arc::default(),
             expirations: Expirations::default(),
             kept: Arc::default(),
             log_growth: Arc::default(),
@@ -170,6 +174,7 @@ impl Machine {
             store: self.store.clone(),
             applied: self.applied.subscribe(),
             recent: self.recent.clone(),
+            replayed: self.replayed.clone(),
             dedup: self.dedup.clone(),
             turn: self.turn.clone(),
             expirations: self.expirations.clone(),
@@ -433,6 +438,9 @@ impl RaftStateMachine<Types> for Machine {
 
             // This comes before `advance`, because readers may ask for the outcomes of any entry that counts as applied.
             self.recent.lock().push(entry.log_id.index, before, &outcomes.0, &repeats);
+            if !self.has_caught_up {
+                *self.replayed.lock() = Applied { index: log_id.index, version: self.version };
+            }
             // Readers first: a client that gets its answer may read at once.
             self.advance();
             if let Some(responder) = responder {

@@ -8,20 +8,12 @@ use parking_lot::{Mutex, RwLock};
 
 use super::outcomes::RecentOutcomes;
 use crate::replication::expiry::Expirations;
+use crate::replication::history::Applied;
 use crate::replication::history::OpOutcome;
 use crate::replication::key_history::KeyHistory;
 use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::{WriteId, runtime};
 use crate::store::{Group, KeptKeys, PointInTimeView, Store, Version};
-
-/// The end of the part of the log that a node has applied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Applied {
-    /// The index of the last entry applied.
-    pub index: u64,
-    /// The last version given.
-    pub version: Version,
-}
 
 /// The readers' access to the machine. Cheap to clone.
 #[derive(Clone)]
@@ -29,6 +21,7 @@ pub(crate) struct Reader {
     pub(super) store: Arc<RwLock<Arc<Store>>>,
     pub(super) applied: runtime::WatchReceiver<Applied>,
     pub(super) recent: Arc<Mutex<RecentOutcomes>>,
+    pub(super) replayed: Arc<Mutex<Applied>>,
     pub(super) dedup: Arc<Mutex<Dedup>>,
     pub(super) turn: Arc<Mutex<Version>>,
     pub expirations: Expirations,
@@ -60,6 +53,11 @@ impl Reader {
     /// The last entry that is certainly applied to the store.
     pub(crate) fn applied(&self) -> Applied {
         *self.applied.borrow_watched()
+    }
+
+    /// The last entry that was applied before this member had caught up after its start.
+    pub(crate) fn replayed(&self) -> Applied {
+        *self.replayed.lock()
     }
 
     /// The outcome of the operation at `place` of the entry of `index`, and the versions that it was given, if they are several.

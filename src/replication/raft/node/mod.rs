@@ -38,6 +38,7 @@ use crate::observe::Acknowledgement;
 use crate::replication::backup::Viewed;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
+use crate::replication::history::Applied;
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
@@ -247,6 +248,16 @@ impl Raft {
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
         self.0.expirations.left(key)
+    }
+
+    pub(crate) fn applied(&self) -> Applied {
+        self.0.reader.applied()
+    }
+
+    /// See [`Replication::recovered`](crate::replication::Replication::recovered).
+    pub(crate) fn recovered(&self) -> Result<Applied, Unavailable> {
+        check_current(&self.0.cluster.peers)?;
+        Ok(self.0.reader.replayed())
     }
 
     /// Takes a place for a watch.

@@ -8,10 +8,11 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 
 use super::super::format::values::Encoded;
-use super::super::machine::{Applied, Machine, Reader};
+use super::super::machine::{Machine, Reader};
 use super::super::types::{Command, Identified, LogEntry, WriteId};
 use super::played::members;
 use super::{at, entry, log_id, write};
+use crate::replication::history::Applied;
 use crate::replication::history::OpOutcome;
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::storage::disk::Disk;

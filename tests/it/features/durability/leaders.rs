@@ -168,3 +168,22 @@ fn a_second_leader_deposes_nobody_not_even_at_the_first_ones_restart() {
     durable.cluster.nodes[second].wait_ready();
     assert_eq!(value(&durable.cluster.nodes[second]), 3);
 }
+
+/// The second leader starts in the long pause between two heartbeats of the first.
+#[test]
+fn followers_judge_a_leaders_silence_by_its_own_interval() {
+    let mut durable = Durable::new(1, 1, &[]);
+    durable.cluster.nodes[0].set("HEARTBEAT_INTERVAL", "1500ms");
+    durable.start_all();
+    let health = until("the leader has been silent for a second", || {
+        let health = durable.cluster.nodes[1].health();
+        if health["last_contact_ms"].as_u64() > Some(1_000) { Ok(health) } else { Err(health.to_string()) }
+    });
+    assert_eq!(health["status"], "healthy", "{health}");
+
+    let second = durable.cluster.add_leader(&[1], 1);
+    durable.cluster.nodes[second].set("RECOVERY_WAIT", "0");
+    durable.cluster.restart(&[second]);
+    durable.cluster.nodes[second].wait_for_log("stays out");
+    durable.leader().write("", "k", 1);
+}

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::FollowerNode;
+use super::{FollowerCore, FollowerNode};
 use crate::replication::outcome::Unavailable;
 use crate::replication::reason::Reason;
 use crate::replication::watch::ContactMonitor;
@@ -17,10 +17,19 @@ impl FollowerNode {
     pub(super) fn heard_leader(&self) -> Option<HeardLeader> {
         let core = self.core.lock();
         let silence = core.last_contact?.elapsed();
-        if silence >= RECENT.max(2 * self.limits.heartbeat_interval) {
+        if silence >= RECENT.max(2 * core.leader_interval) {
             return None;
         }
         Some(HeardLeader { url: core.follower.leader()?.clone(), ms_ago: silence.as_millis() as u64 + 1 })
+    }
+
+    /// The time after which the leader counts as down.
+    pub(super) fn silence_max(&self, core: &FollowerCore) -> Duration {
+        core.leader_interval * self.missed_max()
+    }
+
+    pub(super) fn has_contact(&self, core: &FollowerCore) -> bool {
+        core.last_contact.is_some_and(|at| at.elapsed() <= self.silence_max(core))
     }
 
     /// Ends the watches whenever this follower is out of touch, until the node stops.
@@ -47,7 +56,7 @@ impl FollowerNode {
     fn check_messages(&self, before: Version) -> Result<(), Unavailable> {
         self.ready()?;
         let core = self.core.lock();
-        if core.last_contact.is_none_or(|at| at.elapsed() > self.limits.down_after()) {
+        if !self.has_contact(&core) {
             return Err(Unavailable::new(Reason::NoLeader, "it gets no message from the leader"));
         }
         if core.follower.applied_through() == before && before < core.stable {

@@ -1,5 +1,7 @@
 //! The messages that a follower receives: each goes to the pure state, and to the disk if there is one.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 
@@ -110,12 +112,17 @@ impl FollowerNode {
         let request: HeartbeatRequest = parse_message(body)?;
         let header = request.header;
         let stable = request.stable;
+        let interval = request.interval_ms.map_or(self.limits.heartbeat_interval, Duration::from_millis);
         let graces = request.graces.as_ref().map(|report| (header.epoch, Graces::of(report, Instant::now())));
 
         // `accept` comes first, so that a heartbeat of a deposed leader leaves nothing behind.
         let reply = self.accept((Message::Heartbeat, body), |follower| follower.heartbeat(request))?;
-        self.core.lock().stable = stable;
-        self.core.lock().graces = graces;
+        {
+            let mut core = self.core.lock();
+            core.stable = stable;
+            core.graces = graces;
+            core.leader_interval = interval;
+        }
 
         // The response confirms the membership in the heartbeat, so that must be on disk before.
         self.sync_terms().await?;

@@ -16,8 +16,7 @@ impl FollowerNode {
     ) -> Result<Option<Viewed>, Unavailable> {
         self.hash_check.check_trusted()?;
         let core = self.core.lock();
-        let has_contact = core.last_contact.is_some_and(|at| at.elapsed() <= self.limits.down_after());
-        if has_contact && core.follower.is_current() {
+        if self.has_contact(&core) && core.follower.is_current() {
             return Ok(None);
         }
         let Some((view, epoch)) = core.follower.open_any_view("", preserved_bytes_max) else {

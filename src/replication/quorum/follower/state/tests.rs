@@ -135,6 +135,7 @@ fn replicate(
 
 fn heartbeat(header: Header, floor: Version, serving: bool) -> HeartbeatRequest {
     HeartbeatRequest {
+        interval_ms: None,
         header,
         leader: url("leader"),
         membership: membership(2),

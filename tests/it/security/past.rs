@@ -1,0 +1,115 @@
+//! A token sees no value that was replaced before the node knew it.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{Caller, MODES, Secured};
+use crate::support::processes::until;
+
+fn write(secured: &Secured, leader: usize, target: &str, key: &str, value: &str) -> u64 {
+    let body = json!({"key": key, "value": value}).to_string();
+    secured.root.done(secured.node(leader), &format!("POST {target}"), &body)["version"].as_u64().unwrap()
+}
+
+/// Leaves three values that hold `SECRET` in the past. Returns the last version.
+fn replace_secrets(secured: &Secured, leader: usize) -> u64 {
+    let node = secured.node(leader);
+    write(secured, leader, "/write", "password", "SECRET");
+    secured.root.done(node, "POST /delete", r#"{"key":"password"}"#);
+    write(secured, leader, "/write?ttl=1s", "code", "SECRET");
+    until("the code has expired", || match secured.root.try_json(node, "/history?key=code")? {
+        page if page["changes"][0]["reason"] == "expired" => Ok(()),
+        page => Err(page.to_string()),
+    });
+    write(secured, leader, "/write", "k", "SECRET");
+    write(secured, leader, "/write", "k", "kept")
+}
+
+fn wait_until_known(secured: &Secured, caller: &Caller) {
+    for node in &secured.cluster.nodes {
+        until("the token is known", || caller.try_json(node, "/api/whoami"));
+    }
+}
+
+/// All that a caller can get of the past from one node, also by following the hints in a 410.
+fn past(secured: &Secured, nth: usize, caller: &Caller, through: u64) -> String {
+    let mut targets = vec!["/history".to_owned(), "/api/logs".to_owned()];
+    for from in 0..=through + 10 {
+        targets.push(format!("/api/logs?from={from}"));
+        targets.push(format!("/watch?from={from}&wait=0"));
+    }
+    targets.iter().map(|target| caller.ask(secured.node(nth), &format!("GET {target}"), "").1).collect()
+}
+
+/// Shows G32.
+#[test]
+fn a_new_token_sees_only_what_follows_and_a_rotation_keeps_that() {
+    for mode in MODES {
+        let mut secured = Secured::configured(mode, &[]);
+        let early = secured.caller("early", "read", &[]);
+        secured.start();
+        let leader = secured.wait_whole(&secured.root);
+        let floor = replace_secrets(&secured, leader);
+        let (late, admin) = (secured.caller("late", "read", &[]), secured.caller("admin", "admin", &[]));
+        wait_until_known(&secured, &admin);
+
+        write(&secured, leader, "/write", "k", "between");
+        let last = write(&secured, leader, "/write", "k", "last");
+        let rotated = secured.command(&["token", "rotate", "--name", "late"]);
+        let rotated = late.with_token(Some(rotated.trim()));
+        wait_until_known(&secured, &rotated);
+
+        let node = secured.node(leader);
+        let from_floor = format!("GET /watch?from={floor}&wait=5s");
+        for request in ["GET /history", "GET /api/logs", &from_floor] {
+            for caller in [&late, &rotated] {
+                assert!(caller.done(node, request, "").to_string().contains("between"), "{mode} {request}");
+            }
+        }
+        for request in ["GET /history", "GET /api/logs", "GET /watch?from=0&wait=5s"] {
+            for caller in [&early, &admin] {
+                assert!(caller.done(node, request, "").to_string().contains("SECRET"), "{mode} {request}");
+            }
+        }
+        for nth in 0..3 {
+            let seen = past(&secured, nth, &rotated, last);
+            assert!(!seen.contains("SECRET"), "{mode} n{nth}: {seen}");
+        }
+
+        assert_eq!(late.done(node, "GET /history", "")["first"], floor + 1);
+        for request in ["GET /watch?from=0", "GET /api/logs?from=1"] {
+            let (status, text) = late.ask(node, request, "");
+            assert!(status == 410 && text.contains("purged"), "{mode} {request}: {text}");
+        }
+    }
+}
+
+/// Shows G32.
+#[test]
+fn what_a_node_replays_or_has_missed_is_from_before_its_start() {
+    for (mode, is_emptied) in [("quorum", false), ("raft", false), ("raft", true)] {
+        let mut secured = Secured::configured(mode, &[]);
+        secured.start();
+        let leader = secured.wait_whole(&secured.root);
+        let other = (leader + 1) % 3;
+        write(&secured, leader, "/write?quorum=2", "k", "SECRET");
+        secured.cluster.nodes[other].stop();
+        let last = replace_secrets(&secured, leader);
+        let late = secured.caller("late", "read", &[]);
+
+        if is_emptied {
+            fs::remove_dir_all(secured.path(&format!("n{other}"))).unwrap();
+            let peers = secured.node(leader).url();
+            secured.cluster.nodes[other].set("PEERS", &peers);
+        }
+        secured.cluster.nodes[other].start();
+        until("it has caught up", || late.try_json(secured.node(other), "/ready?sync=1s"));
+        until("it serves watches", || late.try_json(secured.node(other), "/watch?wait=0"));
+
+        let seen = past(&secured, other, &late, last);
+        assert!(!seen.contains("SECRET"), "{mode}: {seen}");
+        // A follower of quorum mode gets a snapshot, and so has no past to show to anybody.
+        assert_eq!(past(&secured, other, &secured.root, last).contains("SECRET"), mode == "raft");
+    }
+}
