@@ -20,11 +20,12 @@ RUN mkdir src clients/rust/src \
 COPY . .
 # The script may have come through Windows, with CRLF and without its exec bit.
 RUN cargo build --release --locked --bin quorate \
-    && mkdir /build/empty \
+    && mkdir /build/empty /build/workdir \
+    && ln --symbolic /data /build/workdir/data \
     && sed --in-place 's/\r$//' scripts/notices.sh \
     && bash scripts/notices.sh >THIRD-PARTY-NOTICES
 
-FROM gcr.io/distroless/cc-debian12:nonroot
+FROM gcr.io/distroless/cc-debian13:nonroot
 LABEL org.opencontainers.image.title=quorate
 COPY --from=build /build/target/release/quorate /usr/local/bin/quorate
 COPY --from=build /build/LICENSE* /build/THIRD-PARTY-NOTICES /usr/share/doc/quorate/
@@ -32,7 +33,9 @@ COPY --from=build /build/LICENSE* /build/THIRD-PARTY-NOTICES /usr/share/doc/quor
 COPY --from=build --chown=65532:65532 /build/empty /data
 COPY --from=build --chown=65532:65532 /build/empty /restore
 COPY --from=build --chown=65532:65532 /build/empty /scheduled-backups
-# Within a container loopback reaches nobody. On any other address a node wants CLUSTER_TOKEN.
+# It holds the link `data`, so that the default directory, ./data/NODE_ID, is on the volume at /data.
+COPY --from=build --chown=65532:65532 /build/workdir /home/nonroot
+# Within a container loopback reaches nobody. On any other address a node needs CLUSTER_TOKEN, and so do its clients.
 ENV HOST=0.0.0.0 PORT=5000
 # Which node the client commands ask: `docker compose exec leader quorate status`.
 ENV QUORATE_URL=http://127.0.0.1:5000

@@ -19,10 +19,9 @@ cd "$(dirname "$0")/.."
 
 # Marks what this script has made.
 label=quorate.base-image=made-here
-suite=bookworm
 
 rust_image=$(sed -n 's/^FROM \(rust:[^ ]*\) AS build$/\1/p' Dockerfile)
-node_image=$(sed -n 's/^FROM \([^ ]*\/cc-debian12:nonroot\)$/\1/p' Dockerfile)
+node_image=$(sed -n 's/^FROM \([^ ]*\/cc-debian13:nonroot\)$/\1/p' Dockerfile)
 if [ -z "$rust_image" ] || [ -z "$node_image" ] || [ "$(grep -c '^FROM ' Dockerfile)" -ne 2 ]; then
   echo "the Dockerfile names images that this script cannot make: $(grep '^FROM ' Dockerfile | tr '\n' ' ')" >&2
   exit 1
@@ -30,10 +29,10 @@ fi
 
 is_there() { docker image inspect "$1" >/dev/null 2>&1; }
 
-# debian OPTION…: the file system of a Debian on standard output, without what nobody reads in a container.
+# debian SUITE OPTION…: the file system of a Debian on standard output, without what nobody reads in a container.
 debian() {
   mmdebstrap --quiet --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
-    --dpkgopt='path-exclude=/usr/share/locale/*' --dpkgopt='path-exclude=/usr/lib/*/gconv/*' "$@" "$suite" -
+    --dpkgopt='path-exclude=/usr/share/locale/*' --dpkgopt='path-exclude=/usr/lib/*/gconv/*' "${@:2}" "$1" -
 }
 
 make_rust_image() {
@@ -53,7 +52,7 @@ make_rust_image() {
   cargo_home=${CARGO_HOME:-$HOME/.cargo}
   export sysroot cargo_home
   # With a C compiler, to link and for crates that bring C along.
-  debian --variant=essential --include=ca-certificates,gcc,libc6-dev \
+  debian bookworm --variant=essential --include=ca-certificates,gcc,libc6-dev \
     --customize-hook='mkdir -p "$1/usr/local/rust" "$1/usr/local/cargo"' \
     --customize-hook='tar --create --directory="$sysroot" --exclude=lib/rustlib/src bin/cargo bin/rustc lib |
       tar --extract --no-same-owner --directory="$1/usr/local/rust"' \
@@ -67,7 +66,7 @@ make_rust_image() {
 
 make_node_image() {
   # Packages that are only unpacked know of no later hook. The last one takes away what is this machine's own.
-  debian --variant=extract --include=base-files,libc6,libgcc-s1,netbase \
+  debian trixie --variant=extract --include=base-files,libc6,libgcc-s1,netbase \
     --extract-hook='echo "root:x:0:0:root:/root:/sbin/nologin" >"$1/etc/passwd"' \
     --extract-hook='echo "nonroot:x:65532:65532:nonroot:/home/nonroot:/sbin/nologin" >>"$1/etc/passwd"' \
     --extract-hook='printf "%s\n" root:x:0: nonroot:x:65532: >"$1/etc/group"' \

@@ -123,6 +123,7 @@ clean_up() {
   {
     if [ -n "${secured:-}" ]; then "${secured[@]}" down --volumes --remove-orphans --timeout 5; fi
     scripts/lib/compose.sh down --volumes --remove-orphans --timeout 5
+    docker rm --force "$project-lone"
     docker volume rm "${project}_backups"
     # Those of the other cluster, if both were up.
     docker volume ls --quiet --filter "label=com.docker.compose.project=$project" | xargs --no-run-if-empty docker volume rm
@@ -421,6 +422,30 @@ for setting in $settings; do
   esac
 done
 ok "the image of ${binary:-sources with CRLF and no exec bits} has $((bytes / 1000000)) MB, and nothing of this machine's settings"
+
+# With the project's label, by which a container or a volume that is left behind is found.
+lone=$project-lone
+lone_label=com.docker.compose.project=$project
+start_lone() {
+  docker run --detach --name "$lone" --label "$lone_label" --network none --read-only --volume "$lone:/data" \
+    --env MODE=raft --env ADVERTISE=127.0.0.1:5000 --env CLUSTER_TOKEN=secret "$image" >/dev/null
+  docker exec "$lone" quorate health --ready --wait 30s >>"$log" 2>&1 ||
+    fail "a lone container is not ready: $(docker logs "$lone" 2>&1)"
+}
+
+docker volume create --label "$lone_label" "$lone" >/dev/null
+start_lone
+docker exec "$lone" quorate put kept 1 --token secret >>"$log" 2>&1 || fail "a lone container rejects its token"
+answer=$(docker exec "$lone" quorate get kept 2>&1 || true)
+[[ $answer == *unauthorized* ]] || fail "a read without a token got $answer"
+
+docker rm --force "$lone" >/dev/null
+start_lone
+answer=$(docker exec "$lone" quorate get kept --linearizable --token secret 2>&1 || true)
+[ "$answer" = 1 ] || fail "after the container was replaced, a read got $answer"
+docker rm --force "$lone" >/dev/null
+docker volume rm "$lone" >/dev/null
+ok "a lone container requires its token, and keeps its data on the volume without DATA_DIR"
 
 # Where the commands of the manual run.
 clone=$work/clone

@@ -79,7 +79,7 @@ part_image() {
 
   docker build --quiet --tag "$name-node" "$scratch"
   docker run --detach --name "$name" --network none --read-only --volume /data \
-    --env MODE=raft --env HOST=127.0.0.1 --env DATA_DIR=/data "$name-node" >/dev/null
+    --env MODE=raft --env HOST=127.0.0.1 "$name-node" >/dev/null
   docker exec "$name" quorate health --ready --wait 30s
   docker exec "$name" quorate put greeting 1
 }

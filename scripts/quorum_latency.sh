@@ -15,7 +15,7 @@
 # It starts a cluster with the image in QUORATE_IMAGE, if that is set in the shell or in .env. Otherwise it
 # first runs `docker compose build leader`.
 #
-# The cluster of docker-compose.tls.yml needs QUORATE_TOKEN: a token that may write (docs/compose.md).
+# With docker-compose.tls.yml or ALLOW_ANONYMOUS=0, it needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
@@ -187,13 +187,14 @@ if [[ " $* " != *" --durability"* ]]; then set -- --durability memory "$@"; fi
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
-docker run --name "$bench" --network "$network" --workdir /home/nonroot "${options[@]}" "$image" bench \
+# In /data, which is empty: the image's own working directory has a link that would be copied with the report.
+docker run --name "$bench" --network "$network" --workdir /data "${options[@]}" "$image" bench \
   --leader "$scheme://leader:5000" --report . --omit-report-path "$@" || status=$?
 # In the container, because the directory may hold the report of an earlier run.
-if ! docker cp "$bench:/home/nonroot/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
+if ! docker cp "$bench:/data/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
   echo "nothing was measured, so there is no new report" >&2
   exit 1
 fi
-docker cp "$bench:/home/nonroot/." "$folder" >/dev/null
+docker cp "$bench:/data/." "$folder" >/dev/null
 echo "report: $folder/report.html"
 [ "$status" -eq 0 ]

@@ -53,7 +53,8 @@ need_docker() {
 # add_dockerfile DIRECTORY: makes a build context of a directory with `quorate`, LICENSE* and THIRD-PARTY-NOTICES.
 # Its Dockerfile is the last stage of ours, which takes those files from the context instead of the build stage.
 add_dockerfile() {
-  mkdir "$1/empty"
+  mkdir "$1/empty" "$1/workdir"
+  ln --symbolic /data "$1/workdir/data"
   tac Dockerfile | sed '/^FROM /q' | tac | sed --regexp-extended 's#--from=build |/build/(target/release/)?##g' >"$1/Dockerfile"
 }
 
