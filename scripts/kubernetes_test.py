@@ -140,7 +140,9 @@ class Namespace:
         return self.attempt("kubectl", "exec", pod, "--", "quorate", *arguments)
 
     def report(self, pod: str, command: str) -> Any:
-        return json.loads(self.kubectl("exec", pod, "--", "quorate", command, "--json"))
+        # The manifests of --upgrade-from may give commands no token.
+        token = "--token-file=/etc/quorate/cluster/cluster-token"
+        return json.loads(self.kubectl("exec", pod, "--", "quorate", command, "--json", token))
 
     def follow(self, *blocks: str, stdin: str = "") -> str:
         """Runs blocks of the page in one shell, with the changes that the page tells a reader to make."""
@@ -207,13 +209,18 @@ def is_ready(pod: Any) -> bool:
 
 
 def deploy_client(namespace: Namespace, scheme: str = "https") -> str:
-    """Starts a pod, and returns its name. With TLS, it has that scheme and the application's current credentials."""
+    """Starts a pod, and returns its name.
+
+    It mounts the cluster token's secret. With TLS, it has that scheme and the application's current credentials.
+    """
     name = f"client-{secrets.token_hex(4)}"
     files = {"CA": "certs/ca.pem", "CERT": "certs/app.pem", "KEY": "certs/app.key", "TOKEN_FILE": "app.token"}
-    variables = {"URL": "http://quorate:5000"}
+    secret = "quorate"
+    variables = {"URL": "http://quorate:5000", "TOKEN_FILE": "/client/cluster-token"}
     if namespace.has_tls:
+        secret = name
         sources = [f"--from-file={setting}={file}" for setting, file in files.items()]
-        namespace.kubectl("create", "secret", "generic", name, *sources)
+        namespace.kubectl("create", "secret", "generic", secret, *sources)
         variables = {"URL": f"{scheme}://quorate:5000"} | {setting: f"/client/{setting}" for setting in files}
 
     container = {
@@ -227,7 +234,7 @@ def deploy_client(namespace: Namespace, scheme: str = "https") -> str:
     }
     spec = {
         "containers": [container],
-        "volumes": [{"name": "client", "secret": {"secretName": name, "optional": True}}],
+        "volumes": [{"name": "client", "secret": {"secretName": secret}}],
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": 1,
     }
@@ -319,6 +326,13 @@ def check_browsers(namespace: Namespace) -> None:
             check(response.status == expected, f"{host} got {response.status}")
 
 
+def check_closed(namespace: Namespace, writer: Writer) -> None:
+    namespace.step("clients need the cluster token, which commands in a member's pod have")
+    check_fails(namespace.quorate(writer.client, "get", "written/1", "--token="), "unauthorized")
+    check_fails(namespace.quorate(writer.client, "put", "a", "1", "--token="), "unauthorized")
+    namespace.kubectl("exec", "quorate-0", "--", "quorate", "put", "a", "1")
+
+
 def check_credentials(namespace: Namespace, writer: Writer) -> None:
     for secret in namespace.get("secrets")["items"]:
         check(not any(key.endswith("ca.key") for key in secret["data"]), "a secret has the key of a CA")
@@ -378,7 +392,9 @@ def rotate_cluster_token(namespace: Namespace, writer: Writer) -> None:
 
     namespace.step("rotate the cluster token")
     old = token()
-    namespace.follow(block("Rotate", 0), block("Rotate", 1))
+    # An annotation saves the two minutes that a reader waits for the clients' kubelets.
+    update_client = f'kubectl annotate pod {writer.client} --overwrite uploaded="$(date +%s)" && sleep 10\n'
+    namespace.follow(block("Rotate", 0), block("Rotate", 1), update_client, block("Rotate", 2))
     new = token()
 
     for pod in PODS:
@@ -392,7 +408,7 @@ def rotate_cas(namespace: Namespace, writer: Writer) -> None:
     first_client = writer.client
     pods = namespace.identities("pods")
 
-    for number, title in enumerate(["trust new CAs", "renew the certificates", "drop the old CAs"], 2):
+    for number, title in enumerate(["trust new CAs", "renew the certificates", "drop the old CAs"], 3):
         namespace.step(title)
         namespace.follow(functions, block("Rotate", number))
 
@@ -517,10 +533,10 @@ def secure_running_cluster(namespace: Namespace, writer: Writer) -> None:
     namespace.follow(block("With TLS and tokens", 0), block("With TLS and tokens", 1), block(heading, 0))
     namespace.follow(block(heading, 1))
 
-    namespace.step("require tokens")
+    namespace.step("add the file of tokens, and then move the client to its own")
+    namespace.follow(block(heading, 2))
     namespace.has_tls = True
     writer.client = deploy_client(namespace, scheme="http")
-    namespace.follow(block(heading, 2))
 
     namespace.step("require TLS of clients")
     with writer.outage():
@@ -538,6 +554,7 @@ def test_plain(namespace: Namespace, cleanup: ExitStack) -> Writer:
 
     upgrade(namespace, writer)
     check_settings(namespace)
+    check_closed(namespace, writer)
     check_browsers(namespace)
     grow_and_shrink(namespace, writer)
     rotate_cluster_token(namespace, writer)

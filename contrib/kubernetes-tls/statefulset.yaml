@@ -21,7 +21,6 @@ spec:
             - { name: QUORATE_CA, value: /etc/quorate/tls/ca.pem }
             - { name: QUORATE_CERT, value: /etc/quorate/tls/probe.pem }
             - { name: QUORATE_KEY, value: /etc/quorate/tls/probe.key }
-            - { name: QUORATE_TOKEN_FILE, value: /etc/quorate/cluster/cluster-token }
           # The kubelet's own requests cannot present a certificate.
           startupProbe:
             httpGet: null

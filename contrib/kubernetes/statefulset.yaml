@@ -69,6 +69,9 @@ spec:
             # A file can hold two tokens during a rotation, and changes without a restart.
             - name: CLUSTER_TOKEN_FILE
               value: /etc/quorate/cluster/cluster-token
+            # Clients need a token. This is for the commands that you run with `kubectl exec`.
+            - name: QUORATE_TOKEN_FILE
+              value: /etc/quorate/cluster/cluster-token
             - name: MODE
               value: raft
             # "::" where pods have IPv6 addresses.
@@ -98,6 +101,7 @@ spec:
               value: 3s
             - name: LOG_FORMAT
               value: json
+          # The probes need only a status code, which they get without a token.
           # /health is 200 whatever the other members do, so waiting for them kills no pod. Loading may take 15 minutes.
           startupProbe:
             httpGet:

@@ -47,6 +47,8 @@ def check_references() -> None:
     assert POD["enableServiceLinks"] is False
     assert budget["maxUnavailable"] < SET["replicas"] / 2
     assert int(SETTINGS["EXPECT_NODES"]) == SET["replicas"]
+    assert "ALLOW_ANONYMOUS" not in SETTINGS, "any pod could read and write"
+    assert SETTINGS["QUORATE_TOKEN_FILE"] == SETTINGS["CLUSTER_TOKEN_FILE"]
     check_volumes(SET)
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
     assert CONTAINER["image"] == f"quorate:{version}", "the image is not of this release"
