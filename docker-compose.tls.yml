@@ -25,6 +25,7 @@ x-node: &node
 
 x-secured: &secured
   CLUSTER_TOKEN: ""
+  # With this, clients need a token whatever ALLOW_ANONYMOUS says.
   AUTH_FILE: /secrets/tokens
   PEER_TLS_CA: /secrets/ca.pem
   # For the health check, and for commands in the container.

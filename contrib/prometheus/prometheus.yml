@@ -2,7 +2,7 @@
 #
 #   prometheus --config.file=contrib/prometheus/prometheus.yml
 #
-# For your own cluster, change `targets` at the end.
+# For your own cluster, change the token and `targets` at the end.
 
 global:
   scrape_interval: 15s
@@ -13,10 +13,15 @@ rule_files: [rules.yml]
 scrape_configs:
   # The alert rules look for this name.
   - job_name: quorate
-    # For a cluster with TLS and tokens (docs/security.md). Remove the marks, and give a token of the role `read`.
+    # For a cluster with TLS (docs/security.md), remove the marks.
     #scheme: https
     #tls_config: { ca_file: ca.pem }
-    #authorization: { credentials_file: prometheus.token }
+    # A node that listens beyond loopback serves its metrics only for a token. This one is compose's default.
+    # For your own cluster, use the file instead, with a token of the role `read`, or CLUSTER_TOKEN if there is
+    # no AUTH_FILE.
+    authorization:
+      credentials: local-only
+      #credentials_file: prometheus.token
     static_configs:
       # One entry for each cluster. The rules and the dashboard distinguish clusters by this label.
       - labels: { cluster: main }

@@ -20,6 +20,7 @@ from pathlib import Path
 MIB = 1 << 20
 MEMORY_MIB = 256
 NAME = f"quorate-memory-{os.getpid()}"
+CREDENTIALS = {"authorization": f"Bearer {NAME}"}
 PATIENCE_S = 120
 STARTED = time.monotonic()
 
@@ -88,7 +89,7 @@ class Node:
 
     def get(self, target):
         with self.connect() as connection:
-            connection.request("GET", target, headers={"authorization": f"Bearer {NAME}"})
+            connection.request("GET", target, headers=CREDENTIALS)
             response = connection.getresponse()
             return response.status, response.read()
 
@@ -99,7 +100,7 @@ class Node:
 def transact(connection, operations):
     """Retries with one Idempotency-Key while the cluster is busy. Returns whether the store had room."""
     body = json.dumps({"then": operations}).encode()
-    headers = {"content-type": "application/json", "idempotency-key": str(uuid.uuid4())}
+    headers = {"content-type": "application/json", "idempotency-key": str(uuid.uuid4()), **CREDENTIALS}
     deadline = time.monotonic() + PATIENCE_S
     while True:
         connection.request("POST", "/txn", body, headers)

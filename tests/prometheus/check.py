@@ -49,7 +49,7 @@ class Prometheus:
         targets = [{"labels": {"cluster": mode}, "targets": [f"127.0.0.1:{node.port}" for node in cluster.nodes]}
                    for mode, cluster in clusters.items()]
         if secured:
-            config = re.sub(r"#(?=\w)", "", config)
+            config = re.sub(r"#(?=\w)|credentials: local-only", "", config)
             shutil.copy(secured.settings["QUORATE_CA"], self.folder.name)
             Path(self.folder.name, "prometheus.token").write_text(secured.new_token("prometheus", "--role", "read") + "\n")
             targets = [{"labels": {"cluster": "secured"}, "targets": [url.removeprefix("https://") for url in secured.urls]}]
