@@ -19,6 +19,8 @@ let base = null;
 /** @type {Held | null} What the store has now. */
 let current = null;
 let isEdited = false;
+/** A new key's format follows its text, as with `quorate put`, until the reader chooses one. */
+let isFormatGuessed = false;
 /** @type {string | null} The envelope whose text is in the form. */
 let envelope = null;
 /** The value that the form was filled with. Until that is edited, its JSON is saved byte for byte. */
@@ -34,9 +36,20 @@ function tell(text, isError = false) {
 /** @type {(held: Held | null) => string} */
 const ttlLeft = (held) => (held?.expiresAt ? `${Math.max(1, Math.ceil((held.expiresAt - Date.now()) / 1000))}s` : "");
 
+/** @type {(text: string) => boolean} */
+function isJson(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 /** @type {(held: Held | null) => void} */
 function fill(held) {
   [base, isEdited] = [held, false];
+  isFormatGuessed = held?.value === undefined;
   const json = held?.value ?? '""';
   const text = json.startsWith('"') ? JSON.parse(json) : (held.text ?? null);
   // A <textarea> would turn a carriage return into a line feed.
@@ -191,9 +204,14 @@ form.onsubmit = async (event) => {
   key = name;
   replaceParameters({ key });
 };
-form.oninput = () => {
+form.oninput = ({ target }) => {
   isEdited = true;
+  if (target.name === "value" && isFormatGuessed) form.format.value = isJson(target.value) ? "json" : "text";
   show();
+};
+// A click on the format that is selected already is a choice too, but causes no `input` event.
+form.onclick = ({ target }) => {
+  if (target.name === "format") isFormatGuessed = false;
 };
 $("editor-delete").onclick = () => {
   const isConfirmed = current?.lock ? confirmTaking("Delete", key, current.lock) : confirm(`Delete ${key}?`);

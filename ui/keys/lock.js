@@ -1,7 +1,7 @@
 // Locks among the keys: those of `quorate lock` and the clients, and those of Consul's sessions.
 import { atLeader, get } from "../core/api.js";
 import { count, counted, listed } from "../core/numbers.js";
-import { holderOf, readCopy } from "./store.js";
+import { holderOf, localQuery, readCopy } from "./store.js";
 
 /**
  * `waiters` has their names, the next one first. Consul's locks have no queue, and a token may be unable to read one.
@@ -18,8 +18,7 @@ const DANGER = "A holder goes on working until it notices the loss, while anothe
 export const isLockValue = (value) => typeof value?.holder === "string" && typeof value.id === "string";
 
 /** @type {(path: string, prefix: string, limit: number) => Promise<{data?: Record<string, any>, next?: string}>} */
-const listValues = async (path, prefix, limit) =>
-  (await get(`${path}?${new URLSearchParams({ prefix, limit })}`, 2000)).json;
+const listValues = async (path, prefix, limit) => (await get(`${path}?${localQuery({ prefix, limit })}`, 2000)).json;
 
 /** @type {(names: string[]) => string} */
 const firstOf = (names) =>

@@ -32,6 +32,12 @@ const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]/g;
 const LAST = "\u{10FFFF}";
 
 /**
+ * The query for a node's own copy. A raft member's default read would hide its lag, and fail without a majority.
+ * @type {(parameters: Record<string, any>) => URLSearchParams}
+ */
+export const localQuery = (parameters) => new URLSearchParams({ ...parameters, consistency: "local" });
+
+/**
  * The fields of a JSON object in their order, each value as its own text.
  * @type {(text: string) => Map<string, string>}
  */
@@ -106,7 +112,7 @@ export function rewrap(envelope, text) {
 export async function holderOf(session) {
   // `/read` rejects a node's own records, and a listing shows them.
   const key = SESSIONS + session;
-  const { json } = await get(`/data?${new URLSearchParams({ prefix: key, limit: 1 })}`, 2000);
+  const { json } = await get(`/data?${localQuery({ prefix: key, limit: 1 })}`, 2000);
   const { name, node } = json.data?.[key]?.value ?? {};
   return `${name || `session ${session}`}${node ? ` on ${node}` : ""}`;
 }
@@ -116,7 +122,7 @@ export async function holderOf(session) {
  * @type {(path: string, key: string) => Promise<Copy>}
  */
 export async function readCopy(path, key) {
-  const { status, json, text } = await get(`${path}?${new URLSearchParams({ key })}`, 2000);
+  const { status, json, text } = await get(`${path}?${localQuery({ key })}`, 2000);
   if (json.error === "key_not_found") return { version: 0 };
   if (status !== 200 || !json.version) return { error: json.message ?? `status ${status}` };
   const expiresAt = json.expires_in_ms === undefined ? undefined : Date.now() + json.expires_in_ms;
@@ -155,7 +161,7 @@ export async function readChanges(filter, limit) {
  * @type {(prefix: string, after: string, limit: number) => Promise<{keys: Listed[], next?: string}>}
  */
 async function list(prefix, after, limit) {
-  const query = new URLSearchParams({ keys_only: true, limit, ...(prefix && { prefix }), ...(after && { after }) });
+  const query = localQuery({ keys_only: true, limit, ...(prefix && { prefix }), ...(after && { after }) });
   const { status, json, text } = await get(`/data?${query}`);
   if (status !== 200 || !json.data) throw new Error(json.message ?? "The listing was cut off.");
   const keys = [...rawFields(rawFields(text).get("data")).keys()];
@@ -167,7 +173,7 @@ async function list(prefix, after, limit) {
  * @type {(prefix: string) => Promise<number | undefined>}
  */
 export async function countKeys(prefix) {
-  const { json } = await get(`/data?${new URLSearchParams({ count_only: true, ...(prefix && { prefix }) })}`);
+  const { json } = await get(`/data?${localQuery({ count_only: true, ...(prefix && { prefix }) })}`);
   return json.count;
 }
 

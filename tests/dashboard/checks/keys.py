@@ -287,12 +287,35 @@ def a_new_key_with_markup_stays_text_and_overwrites_nothing(page: Page, cluster:
     assert not page.js("return window.isHacked || document.querySelectorAll('img, #view-keys b').length")
 
 
+@check("keys", "quorum")
+def a_new_key_is_json_if_its_text_is_until_a_format_is_chosen(page: Page, _cluster: Cluster) -> None:
+    for key, chosen, typed, wanted in (
+        ("flag", None, "false", "false"),
+        # It is JSON after its first two characters, and then no longer.
+        ("street", None, "12 High Street", '"12 High Street"'),
+        ("zip", "text", "12345", '"12345"'),
+        ("limit", None, "3", "3"),
+    ):
+        browse(page, prefix="guessed/")
+        until(lambda: page.text("#editor-title") == "New key", what="the editor is not empty")
+        page.type("#editor [name=key]", f"guessed/{key}")
+        if chosen:
+            page.click(f"#editor label:has([name=format][value={chosen}])")
+        page.type("#editor [name=value]", typed)
+        shown = page.attribute("#editor [name=format]:checked", "value")
+        assert shown == ("text" if wanted.startswith('"') else "json")
+
+        page.click("#editor-save")
+        until(lambda: page.text("#editor-title") == "Edit a key", what="it is not saved")
+        assert f'"value":{wanted},' in stored(page, f"guessed/{key}")
+
+
 @check("keys", "quorum", "raft")
 def the_copy_of_an_isolated_node_differs(page: Page, cluster: Cluster) -> None:
     leader = cluster.leader()
     node = next(node for node in reversed(cluster.nodes) if node is not leader)
     old = put(page, "copy", '"old"', f"quorum={len(cluster.nodes) - 1}")
-    until(lambda: node.get("/read?key=copy").get("version") == old, what="the node does not get the key")
+    until(lambda: node.get("/read?key=copy&consistency=local").get("version") == old, what="the node lacks the key")
     page.view("cluster")
     page.operate(f"#map-nodes [data-key='{node.name}']", cluster.token)
     try:
