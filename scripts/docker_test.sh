@@ -277,7 +277,7 @@ writes_go_on() {
 }
 
 # What a node holds, as lines of key, version, value.
-holdings() { in_node "$1" data; }
+holdings() { in_node "$1" data --local; }
 
 are_equal() {
   local node
@@ -322,7 +322,7 @@ restores() {
     lines=${lines//docker compose down/$compose down}
     (cd "$work" && bash -e -c "${lines//docker compose/$compose \"\$@\"}" bash "$@") >>"$log" 2>&1
   }
-  is_restored() { at "$other" data | cmp --silent - "$work/data.saved"; }
+  is_restored() { at "$other" data --local | cmp --silent - "$work/data.saved"; }
   at "$node" put saved 1 >/dev/null || fail "no write before the backup"
   documented 1 "$@" || fail "the documented backup has failed at $node"
   [ "$(stat --format %a "$work/monday.backup")" = 600 ] || fail "others can read the backup"

@@ -124,9 +124,11 @@ use_keys() {
   crowd --json '{"key":"session","value":"ann"}' "$leader/write?ttl=1s#[1-1000]"
   crowd --request PUT --json 1 "$leader/kv/expiring/[1-1000]?ttl=1s&if_version=0"
   crowd --header 'idempotency-key: order' --json '{"key":"order","value":1}' "$leader/write#[1-500]"
+  crowd --json '{"key":"visits"}' "$leader/increment?ttl=1m#[1-1000]"
   in_sync
 
-  crowd "$leader/read?key=config/[1-2000]{,,&$1,&$1,&$1}" "$follower/read?key=config/[1-2000]&min_version=1"
+  crowd "$leader/read?key=config/[1-2000]{,&consistency=local,&$1,&$1,&$1}" \
+    "$follower/read?key=config/[1-2000]&min_version=1"
   request "$leader/read?key=config/[1-1000]&$1" "$follower/kv/config/[1-1000]"
   crowd "$leader/read?key={document,bytes}/[1-100]&base64=true#[1-5]" "$leader/kv/document/[1-100]#[1-5]"
   crowd "$leader/data?prefix=config/&limit=[1-400]" "$follower/data?prefix=document/#[1-10]"

@@ -185,7 +185,8 @@ def fill_and_empty(mode, nodes, load):
     wait_equal(nodes)
     status, backup = leader.get("/backup")
     assert status == 200 and backup.count(b"\n") > len(stored) * load.keys
-    assert json.loads(follower.get("/data?keys_only=true")[1])["count"] == len(stored) * load.keys
+    _, listing = follower.get("/data?keys_only=true&consistency=local")
+    assert json.loads(listing)["count"] == len(stored) * load.keys
     say(f"{mode}: when full, overwrites, backups and listings succeed; a frozen and a killed follower catch up")
 
     assert load.send(leader, load.deletes, stored[:100]) == stored[:100]

@@ -83,7 +83,7 @@ consists_of() {
 works() {
   at "${1%% *}" write probe 1
   at "${1%% *}" quorate health --sync 5s --wait 2m --url "$(urls "$1")"
-  at "$1" prints '"hello"' ask_itself get app/greeting
+  at "$1" prints '"hello"' ask_itself get app/greeting --local
   at "$1" eventually prints healthy ask_itself health
 }
 
@@ -146,7 +146,7 @@ restore() {
   at "$first" follow backup#restore-with-systemd/6
   at "$first" restart
   works "$1"
-  at "$1" exits_with 3 ask_itself get after-the-backup
+  at "$1" exits_with 3 ask_itself get after-the-backup --local
 }
 
 back_up() {
