@@ -5,8 +5,8 @@
 #   quorate_get greeting                  prints the value
 #   quorate_watch app/ | while IFS= read -r event; do …; done
 #
-# A write carries an idempotency-key. So it is sent again until there is a response, and it is done once. An error goes to stderr, and
-# is the exit code 1, or 6 if the write may have been stored.
+# A write carries an idempotency-key, and its retries their age. So it is sent again until there is a response, and it is done once.
+# An error goes to stderr, and is the exit code 1, or 6 if the write may have been stored.
 
 quorate_put() {
   local body
@@ -22,12 +22,22 @@ quorate_get() {
 # and again for SECONDS while a failure may pass.
 quorate_ask() {
   local route=$1 field=$2 deadline=$((SECONDS + $3)) urls url response status problem may_pass failure=1
+  local argument is_idempotent= sent is_refused first_sent= age=()
   shift 3
+  for argument; do [[ $argument != idempotency-key:* ]] || is_idempotent=1; done
   IFS=, read -ra urls <<<"$QUORATE_URL"
   while true; do
     may_pass=
     for url in "${urls[@]}"; do
-      response=$(curl --silent --show-error --max-time 10 --write-out '\n%{http_code}' "$@" "${url%/}$route") || response=$'\n000'
+      sent=$SECONDS is_refused=
+      # The age counts from the first attempt that may have been stored. It is rounded up, which is the safe side.
+      if [ -n "$first_sent" ] && [ -n "$is_idempotent" ]; then
+        age=(--header "quorate-retry-age: $(((sent - first_sent + 1) * 1000))")
+      fi
+      response=$(curl --silent --show-error --max-time 10 --write-out '\n%{http_code}' "${age[@]}" "$@" "${url%/}$route") || {
+        case $? in 6 | 7) is_refused=1 ;; esac
+        response=$'\n000'
+      }
       status=${response##*$'\n'} response=${response%$'\n'*}
       # Only a node's own response has its name.
       problem=$(jq --raw-output 'select(.node_id) | "\(.error): \(.message)"' <<<"$response" 2>/dev/null) || problem=
@@ -35,7 +45,10 @@ quorate_ask() {
         node200) jq "$field" <<<"$response"; return ;;
         node421) ;;
         node503) may_pass=1 ;;
-        node500 | node504 | 408 | 499 | [025]??) may_pass=1 failure=6 ;;
+        node500 | node504 | 408 | 499 | [025]??)
+          may_pass=1 failure=6
+          [ -n "$is_refused" ] || first_sent=${first_sent:-$sent}
+          ;;
         node*) break 2 ;;
       esac
       problem=${problem:-"no_answer: $url: no node has responded (status $status)"}
