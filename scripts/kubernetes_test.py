@@ -140,9 +140,7 @@ class Namespace:
         return self.attempt("kubectl", "exec", pod, "--", "quorate", *arguments)
 
     def report(self, pod: str, command: str) -> Any:
-        # The manifests of --upgrade-from may give commands no token.
-        token = "--token-file=/etc/quorate/cluster/cluster-token"
-        return json.loads(self.kubectl("exec", pod, "--", "quorate", command, "--json", token))
+        return json.loads(self.kubectl("exec", pod, "--", "quorate", command, "--json"))
 
     def follow(self, *blocks: str, stdin: str = "") -> str:
         """Runs blocks of the page in one shell, with the changes that the page tells a reader to make."""
