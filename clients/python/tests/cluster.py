@@ -198,6 +198,8 @@ class Gateway:
         self.target, self.script, self.always, self.requests = target, list(script), None, []
         self.copies, self.rewrite = [], lambda path: path
         self.compresses = False
+        # All headers of each request, and further ones for each response.
+        self.headers, self.response_headers = [], {}
         gateway = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -218,12 +220,12 @@ class Gateway:
         body = handler.rfile.read(int(handler.headers.get("content-length", 0)))
         path = handler.path.removeprefix("/below")
         self.requests.append(path)
+        self.headers.append(handler.headers)
         path = self.rewrite(path)
         spoilt = self.script.pop(0) if self.script else self.always
         is_forwarded, status = spoilt or (True, None)
-        headers = {
-            name: handler.headers[name] for name in ("content-type", "idempotency-key") if name in handler.headers
-        }
+        forwarded = ("content-type", "idempotency-key", "quorate-retry-age")
+        headers = {name: handler.headers[name] for name in forwarded if name in handler.headers}
         self.copies.append({"content": body, "headers": headers})
         if not is_forwarded:
             return self._respond(handler, status, [b"<html>a gateway</html>"])
@@ -235,6 +237,8 @@ class Gateway:
     def _respond(self, handler, status, chunks):
         if status:
             handler.send_response(status)
+            for name, value in self.response_headers.items():
+                handler.send_header(name, value)
             # A request without the header accepts any encoding.
             if self.compresses and "gzip" in handler.headers.get("accept-encoding", "gzip"):
                 handler.send_header("content-encoding", "gzip")

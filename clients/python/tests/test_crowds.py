@@ -48,7 +48,7 @@ def test_calls_wait_for_a_turn_but_locks_renewals_and_watches_do_not(cluster, ke
     assert cluster.data(key) == {key: True}
 
 
-def test_reads_do_not_queue_behind_writes_that_wait_for_the_leader(cluster, key):
+def test_local_reads_do_not_queue_behind_calls_that_wait_for_the_leader(cluster, key):
     leader, follower = cluster.leader(), cluster.followers()[0]
 
     async def main():
@@ -56,10 +56,11 @@ def test_reads_do_not_queue_behind_writes_that_wait_for_the_leader(cluster, key)
             await store.put(key, 1, quorum="all")
             with leader.frozen():
                 writes = asyncio.gather(*(store.put(key + "other", nth) for nth in range(120)))
+                latest_reads = asyncio.gather(*(store.get(key) for _ in range(120)))
                 await asyncio.sleep(0)
                 for consistency in ("session", "stale"):
                     assert (await store.get(key, consistency=consistency, timeout=PATIENCE)).value == 1
-            await writes
+            await asyncio.gather(writes, latest_reads)
 
     asyncio.run(main())
 

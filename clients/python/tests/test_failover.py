@@ -3,6 +3,7 @@
 import json
 import time
 from contextlib import contextmanager
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from cluster import PATIENCE, Cluster, Gateway, free_port, http, one_mode, until
@@ -60,7 +61,7 @@ def test_a_node_s_rejection_does_not_cover_an_earlier_attempt(connect, cluster, 
 
 def test_what_was_never_forwarded_is_rejected(connect):
     url = f"http://127.0.0.1:{free_port()}"
-    with pytest.raises(Unavailable, match=f"nothing was stored .{url}"):
+    with pytest.raises(Unavailable, match=rf"^Connection refused \({url}\); nothing was stored$"):
         connect([url], timeout=0.3).put("key", 1)
     with pytest.raises(Unavailable):
         connect([url], timeout=0.3).lock("key").acquire()
@@ -83,13 +84,112 @@ def lagging(cluster):
         http.delete(f"{leader.url}/faults")
 
 
+def test_a_read_is_current_by_default_also_at_a_lagging_node(connect, cluster, key):
+    other = connect([cluster.leader().url])
+    with lagging(cluster) as (_, follower):
+        other.put(key, {"holder": "a", "id": "1"})
+        assert connect([follower.url]).leader(key).value == "a"
+        other.put(key, 1)
+        assert connect([follower.url]).get(key).value == 1
+        other.put(key, 2)
+        assert connect([follower.url]).list(key)[0].value == 2
+
+        other.put(key, 3)
+        seen = []
+        connect([follower.url]).update(key, seen.append)
+        assert seen == [3]
+
+        other.delete(key)
+        assert connect([follower.url]).get(key) is None
+
+
+def test_a_latest_read_is_one_request_and_the_others_ask_for_the_node_s_copy(connect, cluster, key):
+    def asked(call):
+        gateway.requests.clear()
+        call()
+        return [parse_qs(urlsplit(path).query).get("consistency") for path in gateway.requests]
+
+    with Gateway(cluster.leader().url) as gateway:
+        store = connect([gateway.url])
+        store.put(key, 1)
+        for call in (lambda: store.get(key), lambda: store.get(key + "missing"), lambda: store.list(key)):
+            assert asked(call) == [["linearizable"]]
+        assert asked(lambda: store.get(key, consistency="stale")) == [["local"]]
+
+        for consistency in ("session", "stale"):
+            store = connect([gateway.url], consistency=consistency)
+            assert asked(lambda store=store: (store.get(key), store.list(key))) == [["local"], ["local"]]
+            assert asked(lambda store=store: store.get(key, consistency="latest")) == [["linearizable"]]
+
+    with pytest.raises(ValueError, match="consistency must be"):
+        connect(cluster.urls, consistency="local")
+
+
+@one_mode
+@pytest.mark.parametrize("name", ["present", "missing"])
+def test_latest_reads_stay_with_the_leader(connect, store, cluster, key, name):
+    store.put(key + "present", 1)
+    with Gateway(cluster.followers()[0].url) as follower:
+        reader = connect([follower.url])
+        for _ in range(3):
+            reader.get(key + name)
+        assert len(follower.requests) == 1
+
+
+@pytest.mark.parametrize("mode", ["quorum", "raft"])
+def test_without_a_leader_only_local_reads_succeed(connect, mode, tmp_path):
+    with Cluster(mode, tmp_path, size=2) as cluster:
+        local = connect(cluster.urls, consistency="session")
+        local.put("key", 1, quorum="all")
+        follower = cluster.followers()[0]
+        until(lambda: connect([follower.url]).get("key", consistency="stale"))
+        cluster.leader().kill()
+
+        store = connect(cluster.urls)
+        with pytest.raises(Unavailable):
+            store.get("key", timeout=0.5)
+        assert local.get("key").value == store.list(consistency="stale")[0].value == 1
+
+
+def test_an_error_begins_with_its_cause_and_merges_equal_responses(connect, tmp_path):
+    with Cluster("quorum", tmp_path) as cluster:
+        store, (leader, *followers) = connect(cluster.urls, timeout=2), cluster.urls
+        with cluster.nodes[0].frozen(), pytest.raises(OutcomeUnknown) as unknown:
+            store.put("key", 1)
+        cluster.nodes[0].kill()
+        with pytest.raises(Unavailable) as unavailable:
+            store.put("key", 1)
+
+    pointers = f"not_leader ({', '.join(followers)})"
+    assert str(unknown.value).startswith(f"no response in time ({leader}); {pointers}; the change may have been made")
+    assert str(unavailable.value).startswith(f"Connection refused ({leader}); not_leader (")
+    assert [str(raised.value).count("nothing was stored") for raised in (unknown, unavailable)] == [0, 1]
+
+
+def test_an_unknown_outcome_does_not_quote_that_a_later_attempt_stored_nothing(connect, tmp_path):
+    with Cluster("quorum", tmp_path, size=2) as cluster, Gateway(cluster.urls[0], DOWN) as gateway:
+        with pytest.raises(OutcomeUnknown) as raised:
+            connect([gateway.url], timeout=2).put("key", "x" * 2_000_000)
+    assert str(raised.value).startswith("the response is not a quorate node's: status 502")
+    assert "too_large" in str(raised.value) and "nothing was stored" not in str(raised.value)
+
+
+def test_the_error_for_a_redirect_shows_its_location(connect):
+    with Gateway(None, (False, 308)) as gateway:
+        gateway.response_headers = {"location": f"{gateway.url}/login?token=hush"}
+        with pytest.raises(Rejected) as raised:
+            connect([gateway.url], token="hush").get("key")
+        assert f"status 308: a redirect to '{gateway.url}/login?token=[token]'" in str(raised.value)
+        assert len(gateway.requests) == 1
+
+
 def test_a_lagging_node_shows_nothing_older_than_the_client_has_seen(connect, cluster, key):
     other = connect([cluster.leader().url])
     with lagging(cluster) as (leader, follower), Gateway(leader.url) as gateway:
 
         def after(first):
             """A client that has done `first` at the leader, and can only reach the follower now."""
-            store, gateway.always = connect([gateway.url, follower.url]), None
+            store, gateway.always = connect([gateway.url, follower.url], consistency="session"), None
             first(store)
             gateway.always = (False, 404)
             return store
@@ -106,14 +206,20 @@ def test_a_lagging_node_shows_nothing_older_than_the_client_has_seen(connect, cl
         assert connect([follower.url]).get(key, consistency="latest").value == 4
         assert after(lambda store: store.put(key, 5)).watch(key, initial=True).poll()[0].value == 5
         # A 404 has no version.
-        for sees_no_key in (lambda store: store.get(key), lambda store: store.delete(key)):
+        for sees_no_key in (
+            lambda store: store.get(key),
+            lambda store: store.get(key, consistency="latest"),
+            lambda store: store.delete(key),
+        ):
             delete_everywhere_but_at_the_follower()
             assert after(sees_no_key).get(key) is None
+            delete_everywhere_but_at_the_follower()
+            assert after(sees_no_key).watch(key, initial=True).poll() == []
 
 
 def test_a_client_goes_on_after_the_cluster_has_started_empty(connect, tmp_path, caplog):
     with Cluster("quorum", tmp_path, size=2, READ_TIMEOUT="200ms") as cluster:
-        store = connect(cluster.urls)
+        store = connect(cluster.urls, consistency="session")
         for value in range(5):
             store.put(f"old{value}", value)
         watch = store.watch(initial=True)
@@ -141,7 +247,7 @@ def test_a_read_stays_with_a_slow_node_unless_all_respond_alike(connect, store, 
     store.put(key, 1)
     with Gateway(cluster.leader().url) as slow, Gateway(cluster.leader().url) as other:
         slow.rewrite = lambda path: time.sleep(0.4) or path
-        assert connect([slow.url, other.url]).get(key).value == 1
+        assert connect([slow.url, other.url]).get(key, consistency="session").value == 1
         assert other.requests == []
         slow.rewrite = lambda path: until(lambda: other.requests) and path if "/read" in path else path
         assert connect([slow.url, other.url]).get(key, consistency="latest").value == 1
@@ -150,12 +256,12 @@ def test_a_read_stays_with_a_slow_node_unless_all_respond_alike(connect, store, 
 @one_mode
 def test_a_read_under_a_lock_sees_what_came_before_it(connect, store, cluster, key, monkeypatch, caplog):
     with lagging(cluster) as (leader, follower), Gateway(leader.url) as gateway:
-        holder = connect([gateway.url, follower.url])
+        holder = connect([gateway.url, follower.url], consistency="session")
         store.put(key, 1)
         with holder.lock(key + "lock", ttl=600):
             gateway.always = (False, 404)
             assert holder.get(key).value == 1
         own = {"history_id": http.get(leader.url + "/health").json()["history_id"], "version": store.put(key, 2)}
         monkeypatch.setenv("QUORATE_LOCK_FENCES", json.dumps([own, {"history_id": "another", "version": 2**60}]))
-        assert connect([follower.url]).get(key).value == 2
+        assert connect([follower.url]).get(key, consistency="session").value == 2
     assert "lost data" not in caplog.text

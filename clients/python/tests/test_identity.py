@@ -30,7 +30,7 @@ def test_a_watch_and_a_lock_notice_an_empty_restart_that_they_have_missed(connec
 
 def test_reads_with_short_timeouts_recover_from_an_empty_restart(connect, tmp_path):
     with Cluster("quorum", tmp_path, size=2, READ_TIMEOUT="30s") as cluster:
-        store = connect(cluster.urls)
+        store = connect(cluster.urls, consistency="session")
         store.put("old", 0)
         cluster.restart_empty()
 

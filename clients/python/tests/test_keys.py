@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 import pytest
-from cluster import PATIENCE, Gateway, http, one_mode, until
+from cluster import PATIENCE, Cluster, Gateway, http, one_mode, until
 
 from quorate import Client, Conflict, Delete, Entry, Exists, Get, HasValue, HasVersion, OutcomeUnknown, Put, Rejected
 
@@ -74,6 +74,67 @@ def test_an_update_starts_again_after_a_concurrent_write(store, cluster, key):
     with pytest.raises(ZeroDivisionError):
         store.update(key, lambda value: value / 0)
     assert store.get(key).value == 11
+
+
+def test_an_increment_counts_from_zero_and_returns_the_entry(store, key):
+    assert store.increment(key) == store.get(key)
+    assert [store.increment(key, by).value for by in (10, -20, 0)] == [11, -9, -9]
+    first = store.increment(key, idempotency_key=key)
+    store.put(key, "no longer a number")
+    assert store.increment(key, idempotency_key=key) == first
+
+
+def test_an_increment_keeps_the_expiry_or_the_lease(store, key):
+    store.increment(key, ttl=600)
+    store.increment(key, ttl="1h")
+    store.increment(key)
+    assert 300 < store.get(key).ttl < 700
+    with store.lease(600) as lease:
+        store.put(key, 0, lease=lease)
+        assert store.increment(key, ttl="1h").value == 1
+    assert store.get(key) is None
+
+
+def test_an_increment_of_no_integer_or_beyond_64_bits_stores_nothing(store, key):
+    for value, by in [("1", 1), (1.5, 1), (None, 1), (b"1", 1), (2**63 - 1, 1), (-(2**63), -1), (0, 2**63)]:
+        before = Entry(key, value, store.put(key, value))
+        with pytest.raises(Rejected, match="invalid_request"):
+            store.increment(key, by)
+        assert store.get(key) == before
+    for by in (1.0, "1", b"1", True, None):
+        with pytest.raises(TypeError, match="by must be an int"):
+            store.increment(key, by)
+
+
+@one_mode
+def test_keys_of_a_dict_that_become_one_name_are_an_error(store, key):
+    for value in [
+        {7: 1, "7": 1},
+        [{"a": {"-1.5": 1, -1.5: 2}}],
+        {1e100: 1, "1e+100": 1},
+        {None: 1, "null": 1},
+        {True: 1, "true": 1},
+    ]:
+        with pytest.raises(ValueError, match="both become the JSON name"):
+            store.put(key, value)
+        with pytest.raises(ValueError, match="both become the JSON name"):
+            store.txn(then=[Put(key, value)])
+    assert store.get(key) is None
+
+    store.put(key, {7: {7: 1}, 8: '"7":'})
+    with pytest.raises(ValueError, match='name "7"'):
+        store.update(key, lambda counts: counts | {7: 1})
+    assert store.get(key).value == {"7": {"7": 1}, "8": '"7":'}
+
+
+@pytest.mark.parametrize("mode", ["quorum", "raft"])
+def test_only_delete_all_deletes_every_key(connect, mode, tmp_path):
+    with Cluster(mode, tmp_path, size=2) as cluster:
+        store = connect(cluster.urls)
+        store.txn(then=[Put("a", 1), Put("b/c", 2, ttl=600)])
+        with pytest.raises(Rejected, match=r"call delete_all\(\)"):
+            store.delete_prefix("")
+        assert [store.delete_all(), store.delete_all(), store.list()] == [2, 0, []]
 
 
 def test_a_transaction_runs_one_branch(store, key):

@@ -5,8 +5,11 @@ import random
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 from cluster import until
+
+from quorate import LockLost
 
 KILLS = 2
 
@@ -42,11 +45,18 @@ def test_a_counter_that_eight_clients_increment_ends_exact(connect, cluster, key
     assert under_kills(cluster, *workers) == cluster.data(key)[key]
 
 
+def test_increments_count_exactly_once(connect, cluster, key):
+    clients, counts = [connect(random.sample(cluster.urls, 3)) for _ in range(4)], []
+    workers = [lambda store=store: counts.append(store.increment(key).value) for store in clients]
+    assert under_kills(cluster, *workers) == cluster.data(key)[key]
+    assert sorted(counts) == list(range(1, len(counts) + 1))
+
+
 def test_holders_of_a_lock_never_overlap(connect, cluster, key):
     holders, tokens = [], []
 
     def hold(store):
-        with store.lock(key, ttl=6) as lock:
+        with suppress(LockLost), store.lock(key, ttl=6) as lock:
             holders.append(lock)
             tokens.append(lock.token)
             time.sleep(0.02)

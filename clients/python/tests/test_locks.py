@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 from cluster import PATIENCE, PROGRAM, Cluster, Gateway, http, one_mode, run, until
 
-from quorate import AsyncClient, Client, LockHeld, Put, Rejected
+from quorate import AsyncClient, Client, LockHeld, LockLost, Put, Rejected
 
 
 def waiting(caplog):
@@ -75,12 +75,62 @@ def test_a_lock_that_another_one_has_taken_is_lost_and_left_alone(store, key):
         assert lock.lost.wait(PATIENCE)
     assert store.leader(key).value == "thief"
     store.delete(key)
-    with lock:
+    with pytest.raises(LockLost, match="was deleted"), lock:
         assert not lock.lost.is_set()
         with pytest.raises(RuntimeError, match="in use"):
             lock.acquire()
         store.delete(key)
     assert lock.lost.is_set(), "the release has found it gone"
+
+
+@one_mode
+def test_the_end_of_a_block_reports_a_loss_that_the_block_has_not_seen(store, key, caplog):
+    lock = store.elect(key, "first", ttl=2)
+    with pytest.raises(LockLost, match=f"the lock {key} was lost before its block ended: thief has it"), lock:
+        store.put(key, {"holder": "thief", "id": "1"})
+        until(lambda: "is lost" in caplog.text)
+    assert lock.lost.is_set() and store.leader(key).value == "thief"
+    store.delete(key)
+
+    for has_seen in (lock.lost.is_set, lambda: lock.lost.wait(PATIENCE), lambda: not lock.owned()):
+        with lock:
+            store.delete(key)
+            until(has_seen)
+
+    # What an earlier block has seen does not count, and an early release hides nothing.
+    with pytest.raises(LockLost), lock:
+        store.delete(key)
+        lock.release()
+
+    with pytest.raises(ZeroDivisionError), lock:
+        store.delete(key)
+        raise ZeroDivisionError
+
+
+@one_mode
+def test_only_the_block_of_a_lock_raises_for_a_loss(store, key):
+    lock = store.lock(key, ttl=600)
+    lock.acquire()
+    store.delete(key)
+    lock.release()
+    assert lock.lost.is_set()
+
+    with store.lease(600) as lease:
+        store.revoke(lease)
+    assert lease.lost.is_set()
+
+
+@one_mode
+def test_a_watchdog_that_hears_of_the_loss_after_the_block_does_not_hide_it(cluster, key):
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            with pytest.raises(LockLost):
+                async with store.lock(key, ttl=600) as lock:
+                    watchdog = asyncio.create_task(lock.lost.wait())
+                    await store.delete(key)
+            await watchdog
+
+    asyncio.run(main())
 
 
 def test_a_holder_that_is_cut_off_knows_before_the_next_one_begins(connect, store, cluster, key):
@@ -285,6 +335,7 @@ def test_a_block_releases_what_a_watchdog_has_taken_again_but_not_the_watchdogs_
                 for watchdog in watchdogs:
                     store.delete(key)
                     watchdog.submit(lock.release).result()
+                    assert lock.lost.is_set()
                     watchdog.submit(lock.acquire).result()
             assert not lock.locked()
 
@@ -292,6 +343,7 @@ def test_a_block_releases_what_a_watchdog_has_taken_again_but_not_the_watchdogs_
             with lock:
                 store.delete(key)
                 one.submit(lock.release).result()
+                assert lock.lost.is_set()
                 thread.submit(begin).result()
             assert lock.owned() and lock.locked()
             thread.submit(end).result()
@@ -308,6 +360,7 @@ def test_a_block_releases_what_a_watchdog_has_taken_again_but_not_the_watchdogs_
 def test_a_block_releases_what_a_running_watchdog_task_has_taken_again(cluster, key):
     async def watchdog(lock, taken):
         await lock.release()
+        assert lock.lost.is_set()
         await lock.acquire()
         taken.set()
         await asyncio.Event().wait()

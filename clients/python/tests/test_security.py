@@ -1,5 +1,6 @@
 """URLs, TLS and tokens, from arguments and from the variables of the CLI."""
 
+import socket
 import ssl
 
 import pytest
@@ -53,6 +54,12 @@ def test_the_variables_of_the_cli_lead_to_the_leader_over_tls(connect, secured, 
         assert store.get("app/missing") is None
     with pytest.raises(Rejected, match="forbidden"):
         store.put("other/x", 1)
+
+
+def test_a_host_name_may_end_with_a_dot(connect, secured, identity, monkeypatch):
+    resolve, hosts = socket.getaddrinfo, {"localhost.": "127.0.0.1"}
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *rest: resolve(hosts[host], *rest))
+    assert connect([f"localhost.:{node.port}" for node in secured.nodes], **identity).put("app/y", 1)
 
 
 def test_a_plain_url_of_a_tls_node_is_skipped(connect, secured, identity):

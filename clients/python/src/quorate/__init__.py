@@ -9,7 +9,7 @@ The protocol is written once, in `_core`, as generators that do no I/O. The driv
 
 from ._asyncio import AsyncClient, AsyncLease, AsyncLock, AsyncWatch
 from ._blocking import Client, Lease, Lock, Watch
-from ._errors import Conflict, LockHeld, OutcomeUnknown, QuorateError, Rejected, Unavailable
+from ._errors import Conflict, LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from ._types import (
     Comparison,
     Consistency,
@@ -22,6 +22,7 @@ from ._types import (
     Get,
     HasValue,
     HasVersion,
+    Headers,
     History,
     KeyChange,
     KeyState,
@@ -52,6 +53,7 @@ __all__ = [
     "Get",
     "HasValue",
     "HasVersion",
+    "Headers",
     "History",
     "KeyChange",
     "KeyState",
@@ -59,6 +61,7 @@ __all__ = [
     "Lease",
     "Lock",
     "LockHeld",
+    "LockLost",
     "Operation",
     "OutcomeUnknown",
     "Put",

@@ -48,6 +48,8 @@ class AsyncClient(BaseClient):
     put = _method(kv.put)
     delete = _method(kv.delete)
     delete_prefix = _method(kv.delete_prefix)
+    delete_all = _method(kv.delete_all)
+    increment = _method(kv.increment)
     update = _method(kv.update)
     txn = _method(txn.txn)
     leader = _method(election.leader)
@@ -139,13 +141,17 @@ class AsyncWatch(Generic[T]):
 class _Lost(asyncio.Event):
     """Looks at the clock itself: code that blocks the event loop also keeps the renewing task from noticing."""
 
-    def __init__(self, check: Callable[[], bool]) -> None:
+    def __init__(self, look: Callable[[Callable[[], bool]], bool]) -> None:
         super().__init__()
-        self._check = check
+        self._look = look
 
     def is_set(self) -> bool:
-        self._check()
-        return super().is_set()
+        return self._look(super().is_set)
+
+    async def wait(self) -> Literal[True]:
+        await super().wait()
+        self.is_set()
+        return True
 
 
 async def _outlast(cleanup: asyncio.Task[None], timeout: float | None = None) -> None:
@@ -173,7 +179,7 @@ class _Held(BaseHeld[H]):
         self._client = client
         # The task that acquires, renews or releases the present hold.
         self._worker: asyncio.Task[None] | None = None
-        self.lost: asyncio.Event = _Lost(lambda: self._hold.check())
+        self.lost: asyncio.Event = _Lost(self._look_at_lost)
 
     async def acquire(self) -> bool:
         """What `async with` does first. Returns `True`."""
@@ -240,9 +246,10 @@ class _Held(BaseHeld[H]):
         _begun_blocks.set(WeakSet([*_begun_blocks.get(), self._hold]))
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        if self._end_block(self._hold, asyncio.current_task()):
-            await self.release()
+    async def __aexit__(self, *error: object) -> None:
+        with self._ending_block(self._hold, asyncio.current_task(), has_raised=any(error)) as has_present:
+            if has_present:
+                await self.release()
 
     def _acts_for(self, holder: object, block: H, opener: object) -> bool:
         # A block that has outlived its task passes no context on.

@@ -2,7 +2,8 @@
 
 import inspect
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import takewhile
 from typing import Any, Generic, TypeVar, get_args
 
@@ -13,9 +14,10 @@ from ._core.lease import LeaseHold
 from ._core.lock import LockHold
 from ._core.session import Session
 from ._core.steps import Stop
+from ._headers import ExtraHeaders
 from ._settings import Settings
 from ._token import Token
-from ._types import Comparison, Duration
+from ._types import Comparison, Consistency, Duration, Headers
 
 H = TypeVar("H", bound=Hold)
 
@@ -38,6 +40,8 @@ class BaseClient:
         urls: str | Iterable[str] | None = None,
         *,
         timeout: Duration = 10,
+        consistency: Consistency = "latest",
+        headers: Headers | None = None,
         token: str | None = None,
         token_file: str | os.PathLike[str] | None = None,
         ca: str | os.PathLike[str] | None = None,
@@ -49,6 +53,9 @@ class BaseClient:
         Args:
             urls: The nodes, as a list or separated by commas (`QUORATE_URL`, or http://127.0.0.1:8000 if it is unset).
             timeout: The deadline of a call, with name lookups and all retries, unless the call has its own.
+            consistency: What `get`, `list` and `leader` reflect, unless the call has its own. See `get`.
+            headers: Further headers for every request, such as `traceparent`, or a function that returns them. It is
+                called in the caller's thread or task, and for a renewal in the one that renews.
             token: The bearer token (`QUORATE_TOKEN`).
             token_file: A file with the token, which may change at any time (`QUORATE_TOKEN_FILE`).
             ca: A PEM file with the CAs to trust instead of the system's (`QUORATE_CA`).
@@ -60,7 +67,8 @@ class BaseClient:
         del token
 
         settings = Settings(urls, hidden, token_file, ca, cert, key)
-        self._session = Session(settings, seconds(timeout, "timeout", is_zero_allowed=False))
+        timeout = seconds(timeout, "timeout", is_zero_allowed=False)
+        self._session = Session(settings, timeout, consistency, ExtraHeaders(headers))
         self._open(settings, Stop("the client is closed"))
 
     def _open(self, settings: Settings, closed: Stop) -> None:
@@ -90,6 +98,15 @@ class BaseHeld(Generic[H]):
         """Whether this object has acquired it in this process, and has neither released nor lost it."""
         return self._hold.is_owned()
 
+    def _look_at_lost(self, is_set: Callable[[], bool]) -> bool:
+        """Returns whether `lost` is set, and notes that the caller then knows of the loss."""
+        hold = self._hold
+        hold.check()
+        if not is_set():
+            return False
+        hold.is_loss_seen = hold.is_lost
+        return True
+
     def _join(self, hold: H, caller: object) -> bool:
         """Returns whether it must wait for `has_object`. Call `_leave` in any case."""
         line = self._line.get()
@@ -112,8 +129,12 @@ class BaseHeld(Generic[H]):
             if not present.stop.is_set and (block is present or block.released_by is holder):
                 block.released_by = caller
 
-    def _end_block(self, present: H, caller: object) -> bool:
-        """Returns whether the block has the present acquisition. After an early release, another caller may."""
+    @contextmanager
+    def _ending_block(self, present: H, caller: object, has_raised: bool) -> Iterator[bool]:
+        """Surrounds the release at the end of a block, and then reports a loss that the block has not seen.
+
+        Yields whether the block has the present acquisition. After an early release, another caller may.
+        """
         blocks = self._blocks.get()
         begun = blocks.copy()
         # A block may end in another thread or task than it began in.
@@ -122,7 +143,15 @@ class BaseHeld(Generic[H]):
         holder = self._line.get().get(present)
         is_retaken = own.is_lost and holder is own.released_by
         is_for_block = holder is caller or is_retaken or self._acts_for(holder, own, opener)
-        return own is present or (present not in begun and is_for_block)
+        has_present = own is present or (present not in begun and is_for_block)
+
+        # Before the release: a watchdog that hears of a loss only from it is too late to stop the block.
+        unaware = [hold for hold in ([own, present] if has_present else [own]) if not hold.is_loss_seen]
+        yield has_present
+
+        if not has_raised:
+            for hold in unaware:
+                hold.report_loss()
 
     def _acts_for(self, holder: object, block: H, opener: object) -> bool:
         """Whether `holder` was a task that has acquired for this block, as under `asyncio.wait_for`."""

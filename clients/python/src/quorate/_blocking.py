@@ -41,8 +41,9 @@ class Client(BaseClient):
     their `lost` is set there.
 
     Durations are seconds, a `timedelta`, or a string such as "30s". If the cluster has lost all its data, the client
-    warns, and goes on with the new versions. The loggers `quorate.lock` and `quorate.watch` warn once of a wait for a
-    lock or a node, and of a lost lock or lease. `quorate.http` logs each request at DEBUG, without tokens or values.
+    goes on with the new versions, and a watch or a "session" read warns. The loggers `quorate.lock` and `quorate.watch`
+    warn once of a wait for a lock or a node, and of a lost lock or lease. `quorate.http` logs each request at DEBUG,
+    without tokens or values.
     """
 
     get = _method(kv.get)
@@ -51,6 +52,8 @@ class Client(BaseClient):
     put = _method(kv.put)
     delete = _method(kv.delete)
     delete_prefix = _method(kv.delete_prefix)
+    delete_all = _method(kv.delete_all)
+    increment = _method(kv.increment)
     update = _method(kv.update)
     txn = _method(txn.txn)
     leader = _method(election.leader)
@@ -158,19 +161,18 @@ class Watch(Generic[T]):
 class _Lost(threading.Event):
     """Looks at the clock itself: the renewing thread may wake later after a pause."""
 
-    def __init__(self, check: Callable[[], bool]) -> None:
+    def __init__(self, look: Callable[[Callable[[], bool]], bool]) -> None:
         super().__init__()
-        self._check = check
+        self._look = look
 
     def is_set(self) -> bool:
-        self._check()
-        return super().is_set()
+        return self._look(super().is_set)
 
     def wait(self, timeout: float | None = None) -> bool:
         end = now() + (math.inf if timeout is None else timeout)
         while not self.is_set() and (left := end - now()) > 0:
             super().wait(min(left, SLICE_S))
-        return super().is_set()
+        return self.is_set()
 
 
 class _Held(BaseHeld[H]):
@@ -180,7 +182,7 @@ class _Held(BaseHeld[H]):
         super().__init__(new_hold)
         self._client = client
         self._keeper: threading.Thread | None = None
-        self.lost: threading.Event = _Lost(lambda: self._hold.check())
+        self.lost: threading.Event = _Lost(self._look_at_lost)
 
     def acquire(self) -> bool:
         """What `with` does first. Returns `True`."""
@@ -228,22 +230,24 @@ class _Held(BaseHeld[H]):
         self._blocks.get()[self._hold] = threading.current_thread()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, *error: object) -> None:
         keeper, hold = self._keeper, self._hold
-        if not self._end_block(hold, threading.current_thread()):
-            return
-        if hold.stop.is_set:
-            # Another thread may still be releasing it, and the next acquisition may begin at any moment.
-            self._release(hold, keeper)
-        else:
-            self.release()
+        with self._ending_block(hold, threading.current_thread(), has_raised=any(error)) as has_present:
+            if has_present and hold.stop.is_set:
+                # Another thread may still be releasing it, and the next acquisition may begin at any moment.
+                self._release(hold, keeper)
+            elif has_present:
+                self.release()
 
 
 class Lock(_Held[lock.LockHold], BaseLock):
     """A lock or a leadership.
 
     The event `lost` is set if the key is gone, or was not renewed for two thirds of `ttl`: stop working then, because
-    another holder may begin after the last third. It stays set after the block, which raises nothing for it.
+    another holder may begin after the last third. It stays set after the block.
+
+    The end of the block raises `LockLost` then, unless the block has raised, or has seen the loss through `lost` or
+    `owned`. `release` raises nothing for it.
 
     If somebody deletes the key, another holder may begin at once. This one notices at its next renewal: within
     a third of `ttl`, or two thirds if no node responds.

@@ -2,7 +2,7 @@
 
 
 class QuorateError(Exception):
-    """A request has failed. It is either `Rejected` or `OutcomeUnknown`."""
+    """The base of all errors. That of a failed request is either `Rejected` or `OutcomeUnknown`."""
 
 
 class Rejected(QuorateError):
@@ -38,11 +38,19 @@ class LockHeld(Rejected):
         self.holder = holder
 
 
+class LockLost(QuorateError):
+    """The lock was lost before its `with` block ended, so another holder may have run meanwhile.
+
+    What the block has stored stays stored.
+    """
+
+
 class OutcomeUnknown(QuorateError):
     """The change may have been made, or may still be made.
 
-    The same call with this `idempotency_key` finds out, and applies the change at most once. After `update`, or if
-    it is `None`, read the key instead.
+    The same call with this `idempotency_key` finds out, and applies the change at most once, for as long as the
+    cluster remembers the key (`IDEMPOTENCY_TTL`, `IDEMPOTENCY_MAX`). Later, after `update`, or if it is `None`, read
+    the key instead.
     """
 
     def __init__(self, message: str, *, idempotency_key: str | None = None) -> None:

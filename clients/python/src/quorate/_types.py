@@ -1,5 +1,6 @@
 """What calls take and return. A value is anything that `json.dumps` takes, or `bytes`."""
 
+from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, Protocol, TypeAlias
@@ -8,7 +9,8 @@ from typing import Any, Literal, Protocol, TypeAlias
 Duration: TypeAlias = float | timedelta | str
 Quorum: TypeAlias = int | Literal["all"]
 Durability: TypeAlias = Literal["memory", "disk"]
-Consistency: TypeAlias = Literal["session", "latest", "stale"]
+Consistency: TypeAlias = Literal["latest", "session", "stale"]
+Headers: TypeAlias = Mapping[str, str] | Callable[[], Mapping[str, str]]
 
 
 class HasId(Protocol):

@@ -11,4 +11,3 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 name, ttl, *command = sys.argv[1:]
 with Client(timeout=60) as store, store.lock(name, ttl=ttl) as lock:
     subprocess.run(command, env=os.environ | {"QUORATE_FENCING_TOKEN": str(lock.token)})
-sys.exit("the lock was lost" if lock.lost.is_set() else 0)

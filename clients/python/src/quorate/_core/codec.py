@@ -15,9 +15,20 @@ _AMOUNT = r"(\d+(?:\.\d+)?)(ms|s|m|h|d)"
 # These fields come from the caller as they are, so bytes in them are a mistake and never JSON text.
 _CALLERS_FIELDS = ("key", "prefix", "lease", "version", "exists")
 
+# What `json.dumps` makes of a dict key that is no string. Only such a name can occur twice in an object.
+_CONVERTED_NAME = re.compile(rb'"(?:-?[0-9][-+.e0-9]*|true|false|null)":')
+
 
 def _dump(value: Any) -> bytes:
     return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+
+
+def _reject_collision(fields: list[tuple[str, Any]]) -> None:
+    names = set[str]()
+    for name, _ in fields:
+        if name in names:
+            raise ValueError(f'two keys of a dict both become the JSON name "{name}": use only strings as keys')
+        names.add(name)
 
 
 def encode_value(value: Any) -> bytes:
@@ -27,7 +38,11 @@ def encode_value(value: Any) -> bytes:
     of the server, because a transaction compares envelopes as JSON.
     """
     if not isinstance(value, bytes | bytearray | memoryview):
-        return _dump(value)
+        text = _dump(value)
+        if _CONVERTED_NAME.search(text):
+            json.loads(text, object_pairs_hook=_reject_collision)
+        return text
+
     data = bytes(value)
     encoded = b'{"$base64" :"%b"}' % base64.b64encode(data)
     try:

@@ -2,8 +2,13 @@
 
 A request without a response may still be applied, even after the delete that should undo it. So it is repeated with its
 idempotency key until the outcome is known, also by a caller that was cancelled. After that, a late copy does nothing.
+
+The repeats do not send their age. If the cluster had forgotten the key, the outcome would stay unknown for ever, and a
+waiter would never get its lock. To apply one twice does no harm: a lock's write is a compare-and-swap, a ticket has one
+key, and a second lease has no keys.
 """
 
+import math
 import uuid
 
 from .clock import now
@@ -35,4 +40,4 @@ class Creation:
         return done
 
     def forget(self) -> None:
-        self._request.may_be_applied = False
+        self._request.in_doubt_since = math.inf

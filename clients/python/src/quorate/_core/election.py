@@ -25,9 +25,9 @@ def holder_of_lock(name: str, value: Any) -> Leader:
 
 
 def leader(
-    session: Session, name: str, *, consistency: Consistency = "session", timeout: Duration | None = None
+    session: Session, name: str, *, consistency: Consistency | None = None, timeout: Duration | None = None
 ) -> Steps[Leader | None]:
-    """Returns who leads an election or holds a lock, or `None` if nobody does."""
+    """Returns who leads an election or holds a lock, or `None` if nobody does. `consistency` is that of `get`."""
     entry = yield from kv.get(session, name, consistency=consistency, timeout=timeout)
     return holder_of_lock(name, entry.value) if entry else None
 

@@ -8,17 +8,20 @@ A read of a node's own copy is not hedged like that, because a fast node that la
 It goes to the others only when its node has been silent for so long that it counts as frozen.
 
 Once an attempt may have been applied, a rejection by another node says nothing about it. Only a response that looked
-at the idempotency record does: a success, a 404, a 412 or a 422. Without one, the outcome is unknown.
+at the idempotency record does: a success, a 404, a 412 or a 422. Without one, the outcome is unknown. A retry tells
+the age of the first such attempt, and a node that may have evicted a record of that age responds with 504.
 
 A response that is not a node's own counts as none. A gateway that redirects or rejects has not forwarded the request;
 after any other response of its own, it may have.
 """
 
+import functools
 import math
 from dataclasses import dataclass
 
 from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from .._token import Token
+from .causes import summary
 from .clock import now, pauses
 from .hedges import Hedges
 from .nodes import Node, Nodes
@@ -40,6 +43,7 @@ class _Attempt:
     node: Node
     exchange: Exchange
     token: Token | None
+    began_at: float
     # From this time on, the node owes a response.
     due_at: float
 
@@ -51,6 +55,11 @@ class _Miss:
     error: Rejected
     is_lasting: bool = False
     leaders: tuple[Node, ...] = ()
+
+
+def _excerpt(data: bytes, token: Token | None) -> str:
+    data = token.redact(data) if token else data
+    return " ".join(data[:1000].decode(errors="replace").split())[:200]
 
 
 class Call:
@@ -74,6 +83,8 @@ class Call:
         self._misses: dict[Node, _Miss] = {}
         # It stands, unless an attempt that is still in flight may be applied.
         self._rejection: Rejected | None = None
+        # The first miss that has left the change in doubt. A later one of the same node would hide it.
+        self._doubt: tuple[str, Rejected] | None = None
 
     def round(self) -> Steps[Json | None]:
         """Asks each node that has no attempt in flight. Returns the body of a success."""
@@ -121,7 +132,7 @@ class Call:
         """Abandons the attempts in flight. The node that has been silent for longest ends up last."""
         while self._in_flight:
             node, attempt = self._in_flight.popitem()
-            self._misses[node] = self._failed(Failure("", attempt.exchange.abandon(), is_timeout=True))
+            self._misses[node] = self._failed(attempt, Failure("", attempt.exchange.abandon(), is_timeout=True))
             if now() >= attempt.due_at:
                 self._nodes.demote(node)
 
@@ -140,8 +151,17 @@ class Call:
         return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
 
     def _start(self, node: Node, token: Token | None) -> Steps[None]:
-        exchange = yield self._request.to(node, token, self._patience)
-        self._in_flight[node] = _Attempt(node, exchange, token, max(now(), self._request.waits_until or 0))
+        began_at = now()
+        exchange = yield self._request.to(node, token, self._patience, functools.partial(self._retry_age_ms, node))
+        self._in_flight[node] = _Attempt(node, exchange, token, began_at, max(began_at, self._request.waits_until or 0))
+
+    def _retry_age_ms(self, node: Node) -> int | None:
+        """For the attempt at `node`: the age of the first other one that may be stored, be it still in flight."""
+        if not self._request.sends_age:
+            return None
+        others = [attempt.began_at for attempt in self._in_flight.values() if attempt.node != node]
+        since = min([self._request.in_doubt_since, *others])
+        return None if since == math.inf else math.ceil((now() - since) * 1000)
 
     def _wait(self, until: float) -> Steps[Json | None]:
         attempts = list(self._in_flight.values())
@@ -157,7 +177,7 @@ class Call:
                 self._misses[node] = _Miss(Rejected("the token is unknown", code="unauthorized", status=401))
                 yield from self._start(node, token)
                 continue
-            outcome = self._failed(result) if isinstance(result, Failure) else self._judge(attempt, result)
+            outcome = self._failed(attempt, result) if isinstance(result, Failure) else self._judge(attempt, result)
             if not isinstance(outcome, _Miss):
                 return outcome
             self._misses[node] = outcome
@@ -175,24 +195,36 @@ class Call:
         earlier = self._misses.get(attempt.node)
         return None if earlier and earlier.error.status == 401 else self._nodes.settings.token(rejected=attempt.token)
 
-    def _failed(self, failure: Failure, status: int = 0) -> _Miss:
-        self._request.may_be_applied |= self._request.is_change and failure.was_sent
-        if failure.is_timeout:
-            return _Miss(Rejected(f"no {'response' if failure.was_sent else 'connection'} in time", code="timeout"))
-        return _Miss(Rejected(failure.message, status=status), failure.is_lasting)
+    def _note_doubt(self, attempt: _Attempt, error: Rejected) -> None:
+        """The attempt has ended, and its node may have got it."""
+        if self._request.is_change:
+            self._request.in_doubt_since = min(self._request.in_doubt_since, attempt.began_at)
+            self._doubt = self._doubt or (attempt.node.url, error)
 
-    def _foreign(self, reply: Reply, token: Token | None) -> _Miss:
+    def _failed(self, attempt: _Attempt, failure: Failure, status: int = 0) -> _Miss:
+        if failure.is_timeout:
+            miss = _Miss(Rejected(f"no {'response' if failure.was_sent else 'connection'} in time", code="timeout"))
+        else:
+            miss = _Miss(Rejected(failure.message, status=status), failure.is_lasting)
+        if failure.was_sent:
+            self._note_doubt(attempt, miss.error)
+        return miss
+
+    def _foreign(self, attempt: _Attempt, reply: Reply) -> _Miss:
         status = reply.status
-        content = token.redact(reply.content) if token else reply.content
-        excerpt = " ".join(content[:1000].decode(errors="replace").split())[:200]
+        if 300 <= status < 400 and "location" in reply.headers:
+            detail = f"a redirect to {_excerpt(reply.headers['location'].encode('latin-1'), attempt.token)!r}"
+        else:
+            detail = repr(_excerpt(reply.content, attempt.token))
+
         # A success may be one that was cut off. After a rejection or a page of HTML, the URL is probably wrong.
         is_cut_off = status < 300 and (self._request.is_change or self._request.is_listing)
         is_outage = self._nodes.has_reached_one or is_cut_off or status in (408, 429) or status >= 499
-        message = f"the response is not a quorate node's: status {status}: {excerpt!r}"
+        message = f"the response is not a quorate node's: status {status}: {detail}"
         is_forwarded = not 300 <= status < 499 or status == 408
         # No node and no proxy takes a request that is too large at another try.
         is_lasting = status in (413, 414, 431) or not is_outage
-        return self._failed(Failure(message, is_forwarded, is_lasting=is_lasting), status)
+        return self._failed(attempt, Failure(message, is_forwarded, is_lasting=is_lasting), status)
 
     def _judge(self, attempt: _Attempt, reply: Reply) -> Json | _Miss:
         """Returns the body of a success, and raises a rejection that ends the call."""
@@ -200,12 +232,13 @@ class Call:
         node = attempt.node
         body = request.parse(reply)
         if body is None:
-            return self._foreign(reply, attempt.token)
+            return self._foreign(attempt, reply)
         self._nodes.has_reached_one = True
         is_success = 200 <= status < 300
         if is_success and not request.is_subject_of(body):
-            return self._failed(Failure("the response is about another key", was_sent=True))
-        if (is_success or status == 412) and request.body is not None:
+            return self._failed(attempt, Failure("the response is about another key", was_sent=True))
+        # A "latest" read of a missing key has found the leader too.
+        if (is_success or status in (404, 412)) and request.needs_leader:
             self._nodes.promote(node)
         if is_success:
             return body
@@ -215,7 +248,8 @@ class Call:
         if status == 412:
             raise Conflict(message, version=body.get("version", 0))
         error = Rejected(message, code=code, status=status)
-        request.may_be_applied |= request.is_change and status in (500, 504)
+        if status in (500, 504):
+            self._note_doubt(attempt, error)
         if status in (408, 421, 500, 503, 504) or code == "wrong_cluster":
             return _Miss(error, leaders=tuple(self._nodes.named_in(body)))
         # Another node may have the history, or the scheme. Another cluster checks the token before its own id.
@@ -242,11 +276,13 @@ class Call:
         is_lasting = bool(own) and all(own)
         if self._may_start() and not (is_lasting or request.is_one_round):
             return None
-        causes = "; ".join(f"{node.url}: {miss.error}" for node, miss in self._misses.items())
+
+        errors = [(node.url, miss.error) for node, miss in self._misses.items()]
+        causes = summary(errors, first=self._doubt)
         if request.may_be_applied:
-            message = f"the change may have been made, or may still be made ({causes})"
+            message = f"{causes}; the change may have been made, or may still be made"
             return OutcomeUnknown(message, idempotency_key=request.idempotency_key)
-        errors = (miss.error for miss in self._misses.values())
-        telling = max(errors, key=lambda error: (error.status not in (0, 421), error.status != 0))
-        message = f"no node could serve the request{', and nothing was stored' if request.is_change else ''} ({causes})"
+
+        telling = max((error for _, error in errors), key=lambda each: (each.status not in (0, 421), each.status != 0))
+        message = f"{causes}; {'nothing was stored' if request.is_change else 'no node could serve the request'}"
         return (Rejected if is_lasting else Unavailable)(message, code=telling.code, status=telling.status)

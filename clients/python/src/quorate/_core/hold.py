@@ -36,6 +36,9 @@ class Hold(ABC):
         # It counts as lost from this time on, unless it is renewed before.
         self.trusted_until = math.inf
         self.is_lost = False
+        self.loss_reason = ""
+        # Its user has learnt of the loss, from `lost` or `owned`.
+        self.is_loss_seen = False
         # Why the last renewal has failed.
         self.problem = ""
         # If it began a `with` block: the thread or task that has last released on behalf of that block.
@@ -48,7 +51,10 @@ class Hold(ABC):
         return self._process != this_process()
 
     def is_owned(self) -> bool:
-        return not self.check() and self._is_acquired and not self.stop.is_set
+        if self.check():
+            self.is_loss_seen = True
+            return False
+        return self._is_acquired and not self.stop.is_set
 
     def check(self) -> bool:
         """Returns whether it is lost, be it by the clock alone."""
@@ -61,6 +67,7 @@ class Hold(ABC):
 
     def lose(self, reason: str) -> None:
         if not self.is_lost:
+            self.loss_reason = reason
             self.is_lost = True
             log.warning("the %s is lost: %s", self, reason)
         self.on_lost()
@@ -88,6 +95,10 @@ class Hold(ABC):
         except (QuorateError, Stopped) as error:
             log.warning("the %s was not released, and expires within %g s: %s", self, self.ttl, error)
             self._creation.forget()
+
+    @abstractmethod
+    def report_loss(self) -> None:
+        """Runs after the release at the end of a block that has neither raised nor seen a loss."""
 
     @abstractmethod
     def _take(self) -> Steps[None]: ...

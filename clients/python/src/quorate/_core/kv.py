@@ -25,14 +25,17 @@ _TTL_MIN_S = 1
 
 
 def get(
-    session: Session, key: str, *, consistency: Consistency = "session", timeout: Duration | None = None
+    session: Session, key: str, *, consistency: Consistency | None = None, timeout: Duration | None = None
 ) -> Steps[Entry | None]:
     """Returns the entry of a key, or `None` if it does not exist.
 
-    `consistency` says what the read reflects: "session" all that this client has written or seen, "latest" also every
-    write that was acknowledged to anybody before the call, and "stale" whatever the node has.
+    `consistency` says what the read reflects. By default it is the client's, which is "latest" unless it was given.
+
+    - "latest": every write that was acknowledged to anybody before the call. It needs a leader.
+    - "session": all that this client has written or seen. Any node that has caught up with that serves it.
+    - "stale": whatever the node has.
     """
-    found = yield from _read(session, key, consistency, session.deadline(timeout))
+    found = yield from _read(session, key, session.resolve(consistency), session.deadline(timeout))
     return Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) if found else None
 
 
@@ -48,11 +51,12 @@ def _read(session: Session, key: str, consistency: Consistency, deadline: float)
         except Rejected as error:
             if error.code != "key_not_found":
                 raise
-        if consistency == "stale":
+        if consistency == "latest":
+            session.note_unversioned()
+        if consistency != "session":
             return {}
         # A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
         query = {"prefix": key, "limit": 1, "keys_only": True}
-        consistency = "session"
         if key not in (yield from session.read(Request("/data", query), consistency, deadline))["data"]:
             return {}
 
@@ -64,7 +68,7 @@ def list_entries(
     after: str | None = None,
     limit: int | None = None,
     expiry: bool = False,
-    consistency: Consistency = "session",
+    consistency: Consistency | None = None,
     timeout: Duration | None = None,
 ) -> Steps[list[Entry]]:
     """Returns the entries whose keys begin with `prefix`, in key order and as they were at one moment.
@@ -73,7 +77,7 @@ def list_entries(
     With `expiry`, the entries have their `ttl`.
     """
     query = {"prefix": prefix, "after": after, "limit": limit, "expiry": expiry or None}
-    listing = yield from session.read(Request("/data", query), consistency, session.deadline(timeout))
+    listing = yield from session.read(Request("/data", query), session.resolve(consistency), session.deadline(timeout))
     entries = [
         Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) for key, found in listing["data"].items()
     ]
@@ -148,10 +152,54 @@ def delete_prefix(
     timeout: Duration | None = None,
 ) -> Steps[int]:
     """Atomically deletes the keys that begin with `prefix`, which must not be empty. Returns their number."""
-    query = {"quorum": quorum, "durability": durability}
-    request = Request("/delete_prefix", query, encode_object(prefix=prefix))
+    if prefix in ("", None):
+        message = "the prefix is empty, and nothing was deleted: to delete every key, call delete_all()"
+        raise Rejected(f"invalid_request: {message}", code="invalid_request", status=400)
+
+    request = Request("/delete_prefix", {"quorum": quorum, "durability": durability}, encode_object(prefix=prefix))
     done = yield from session.change(request, idempotency_key, session.deadline(timeout))
     return int(done["deleted"])
+
+
+def delete_all(
+    session: Session,
+    *,
+    quorum: Quorum | None = None,
+    durability: Durability | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Steps[int]:
+    """Atomically deletes every key, also those of locks and leases. Returns their number."""
+    request = Request("/delete_prefix", {"quorum": quorum, "durability": durability}, encode_object(all=True))
+    done = yield from session.change(request, idempotency_key, session.deadline(timeout))
+    return int(done["deleted"])
+
+
+def increment(
+    session: Session,
+    key: str,
+    by: int = 1,
+    *,
+    ttl: Duration | None = None,
+    quorum: Quorum | None = None,
+    durability: Durability | None = None,
+    idempotency_key: str | None = None,
+    timeout: Duration | None = None,
+) -> Steps[Entry]:
+    """Atomically adds `by`, which may be negative, to an integer, and returns the new entry. A missing key counts as 0.
+
+    It is one request, however many callers share the key. The key keeps its expiry or its lease, and `ttl` applies only
+    if it has neither. A value that is no integer, or a result beyond 64 signed bits, raises `Rejected`.
+
+    The entry has no `ttl`: `get` tells it.
+    """
+    if not isinstance(by, int) or isinstance(by, bool):
+        raise TypeError(f"by must be an int, not {type(by).__name__}")
+
+    query = {"ttl": duration_text(ttl), "quorum": quorum, "durability": durability}
+    request = Request("/increment", query, encode_object(key=key, by=by), key=key)
+    done = yield from session.change(request, idempotency_key, session.deadline(timeout))
+    return Entry(key, done["value"], done["version"])
 
 
 def update(
@@ -169,7 +217,7 @@ def update(
     """Replaces the value of a key by `function(value)`, and returns the new entry. A missing key gives it `None`.
 
     Whenever another client has changed the key meanwhile, the function is called again. An exception in it ends the
-    update with nothing stored. `AsyncClient` also takes a coroutine function.
+    update with nothing stored. `AsyncClient` also takes a coroutine function. For a counter, use `increment`.
 
     Without `ttl` and `lease`, the key keeps its expiry or its lease. If it ends during the call, it is created with its
     lease if that lives, or else the TTL that it had left, at least 1 s. A key that was missing from the start is
@@ -184,6 +232,8 @@ def update(
     # What the key had left when it was last seen with an expiry or a lease.
     last_ttl: float | None = None
     last_lease: str | None = None
+    # Never "stale": after a conflict, the next read must show the write that has won.
+    consistency: Consistency = "latest" if session.consistency == "latest" else "session"
 
     def swap(found: Json, value: Any, **expiry: Any) -> Steps[Entry]:
         options: Json = {"quorum": quorum, "durability": durability, "timeout": _time_left(end), **expiry}
@@ -191,7 +241,7 @@ def update(
         return Entry(key, value, version, ttl=None if expiry.get("ttl") is None else seconds(expiry["ttl"], "ttl"))
 
     while True:
-        found = yield from _read(session, key, "session", end or session.deadline())
+        found = yield from _read(session, key, consistency, end or session.deadline())
         read_at, is_leased = now(), found.get("leased")
         left = None if is_leased else _ttl(found)
         value = function(decode_value(found))

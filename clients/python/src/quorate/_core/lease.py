@@ -67,6 +67,9 @@ class LeaseHold(Hold):
             raise RuntimeError("the lease is not granted yet: use it in a `with` block")
         return self._id
 
+    def report_loss(self) -> None:
+        """A lease excludes nobody, and its keys would have ended with the block anyway."""
+
     def _take(self) -> Steps[None]:
         try:
             granted = yield from self._creation.send(_grant(self.ttl), self.session.deadline())

@@ -14,9 +14,10 @@ import os
 import secrets
 import socket
 
-from .._errors import LockHeld, OutcomeUnknown, QuorateError, Rejected, Unavailable
+from .._errors import LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from .._types import Comparison, Delete, Duration, Get, HasValue, HasVersion, Leader, Operation, Put, TxnResult
 from . import txn
+from .causes import without_outcome
 from .clock import now
 from .codec import seconds
 from .election import holder_in, holder_of_lock
@@ -84,6 +85,11 @@ class LockHold(Hold):
         message = f"{self.name} is held or awaited by another user of this object in {self._own.value}"
         raise LockHeld(message, holder=self._own.value)
 
+    def report_loss(self) -> None:
+        # In a forked child, the block's end does nothing: the parent has the lock.
+        if self.is_lost and not self.is_inherited():
+            raise LockLost(f"the {self} was lost before its block ended: {self.loss_reason}")
+
     def _take(self) -> Steps[None]:
         end, deadline = now() + self._wait, now() + self._timeout
         while self._token is None:
@@ -102,7 +108,7 @@ class LockHold(Hold):
                     yield Wait(min(now() + (RETRY_PAUSE_S if is_outage else _LONG_PAUSE_S), limit))
                 elif self._is_written or self._creation.is_open():
                     # That the last attempt has stored nothing says nothing of an earlier one.
-                    raise OutcomeUnknown(f"the {self} may have been written: {error}") from None
+                    raise OutcomeUnknown(f"{without_outcome(str(error))}; the {self} may have been written") from None
                 else:
                     raise
         yield from self._ticket.leave()

@@ -2,6 +2,7 @@
 
 import json
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -27,6 +28,8 @@ class Request:
     key: str | None = None
     is_change: bool = False
     idempotency_key: str | None = None
+    # A retry tells its age, so that a node that may have forgotten the key does not apply it again.
+    sends_age: bool = False
     is_repeatable: bool = True
     # A node responds from its own copy, so the next one may show an older state.
     is_local: bool = False
@@ -45,10 +48,21 @@ class Request:
     is_one_round: bool = False
     # A lock or a lease depends on it, so it waits neither for a turn nor for the budget of hedges.
     is_urgent: bool = False
-    # An attempt has ended without a response that rules it out. Its node may apply it even after the call.
-    may_be_applied: bool = False
+    # The start of the first attempt that has ended without a response that rules it out.
+    in_doubt_since: float = math.inf
+    # The caller's own.
+    headers: dict[str, str] = field(default_factory=dict, repr=False)
 
-    def to(self, node: Node, token: Token | None, patience: float) -> Send:
+    @property
+    def may_be_applied(self) -> bool:
+        """Whether an attempt is in doubt. Its node may apply it even after the call."""
+        return self.in_doubt_since < math.inf
+
+    @property
+    def needs_leader(self) -> bool:
+        return self.body is not None or self.query.get("consistency") == "linearizable"
+
+    def to(self, node: Node, token: Token | None, patience: float, retry_age_ms: Callable[[], int | None]) -> Send:
         query, key = dict(self.query), self.idempotency_key
         if self.waits_until is not None:
             wait = max(0.0, self.waits_until - now())
@@ -60,9 +74,9 @@ class Request:
             "quorate-cluster-id": node.cluster_id,
             "quorate-history-id": self.history_id,
         }
-        given = {name: value for name, value in headers.items() if value}
+        given = self.headers | {name: value for name, value in headers.items() if value}
         until = _SYNCED if self.is_listing else None
-        return Send(node.url, self.path, encode_query(query), given, token, self.body, patience, until)
+        return Send(node.url, self.path, encode_query(query), given, token, self.body, patience, until, retry_age_ms)
 
     def parse(self, reply: Reply) -> Json | None:
         """The body, if a node wrote it."""

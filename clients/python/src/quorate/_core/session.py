@@ -1,4 +1,8 @@
-"""Remembers the highest version that a client has seen, so that no read at any node shows it an older state."""
+"""What the calls of a client share, and the three consistencies of a read.
+
+A "latest" read is one linearizable request. The other two read a node's own copy. For a "session" read, the client
+remembers the highest version that it has seen, so that no node shows it an older state.
+"""
 
 import logging
 import threading
@@ -7,6 +11,7 @@ from contextlib import closing, suppress
 from typing import get_args
 
 from .._errors import Conflict, Rejected
+from .._headers import ExtraHeaders
 from .._settings import Settings
 from .._types import Consistency, Duration
 from .clock import now
@@ -21,18 +26,26 @@ from .turns import Turns
 
 log = logging.getLogger("quorate")
 
-# A read needs no leader, so it spends at most this time at once on asking one for the version.
+# A local read needs no leader, so it spends at most this time at once on asking one for the version.
 _CHECK_S = 1
+
+
+def _checked(consistency: Consistency) -> Consistency:
+    if consistency not in get_args(Consistency):
+        raise ValueError(f'consistency must be "latest", "session" or "stale", not {consistency!r}')
+    return consistency
 
 
 class Session:
     """The state that all calls of a client share, from any thread."""
 
-    def __init__(self, settings: Settings, timeout: float) -> None:
+    def __init__(self, settings: Settings, timeout: float, consistency: Consistency, headers: ExtraHeaders) -> None:
         self.settings = settings
+        self.consistency = _checked(consistency)
+        self._headers = headers
         self.nodes = Nodes(settings)
         self._hedges, self._turns = Hedges(), PerProcess(Turns)
-        # Any node serves reads, so they do not compete with calls that wait for a leader.
+        # Any node serves local reads, so they do not compete with calls that wait for a leader.
         self._read_hedges, self._read_turns = Hedges(), PerProcess(Turns)
         self.timeout = timeout
         # A dead connection must leave time for a new one.
@@ -54,6 +67,10 @@ class Session:
     def deadline(self, timeout: Duration | None = None) -> float:
         return now() + (self.timeout if timeout is None else seconds(timeout, "timeout", is_zero_allowed=False))
 
+    def resolve(self, consistency: Consistency | None) -> Consistency:
+        """The consistency of a call, which is the client's unless it has its own."""
+        return self.consistency if consistency is None else _checked(consistency)
+
     def observe(self, version: int) -> None:
         with self._mutex.get():
             if version > self.version:
@@ -65,11 +82,16 @@ class Session:
         # A watch would keep its turn for long. A repeat could not say that nothing was stored.
         if request.is_urgent or request.path == "/watch" or request.may_be_applied:
             return steps
-        return (self._read_turns if request.body is None else self._turns).get().run(steps, deadline)
+        return (self._read_turns if request.is_local else self._turns).get().run(steps, deadline)
+
+    def _call(self, request: Request, deadline: float) -> closing[Call]:
+        # Once for all attempts, so that an exception of the caller's function leaves no change in doubt.
+        request.headers = self._headers.current()
+        hedges = self._read_hedges if request.is_local else self._hedges
+        return closing(Call(self.nodes, hedges, request, deadline, self.patience))
 
     def _send(self, request: Request, deadline: float) -> Steps[Json]:
-        hedges = self._read_hedges if request.is_local else self._hedges
-        with closing(Call(self.nodes, hedges, request, deadline, self.patience)) as call:
+        with self._call(request, deadline) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     pass
@@ -82,14 +104,16 @@ class Session:
         return body
 
     def read(self, request: Request, consistency: Consistency, deadline: float) -> Steps[Json]:
-        if consistency not in get_args(Consistency):
-            raise ValueError(f'consistency must be "session", "latest" or "stale", not {consistency!r}')
         request.is_local = consistency != "latest"
-        if consistency == "latest" or (consistency == "session" and self._covered < self._unversioned):
+        request.query["consistency"] = "local" if request.is_local else "linearizable"
+        if consistency != "session":
+            return (yield from self.send(request, deadline))
+
+        if self.is_version_behind():
             yield from self.catch_up(deadline)
-        if consistency == "session" and self._fences:
+        if self._fences:
             yield from self._pass_fences(request, deadline)
-        if consistency == "stale" or not self.version:
+        if not self.version:
             return (yield from self.send(request, deadline))
         if self._stalled >= len(self.nodes.order):
             yield from self.check_version(deadline)
@@ -103,7 +127,7 @@ class Session:
     def _pass_fences(self, read: Request, deadline: float) -> Steps[None]:
         """Has reads reflect all that came before the locks of this cluster that this program runs under."""
         query = {"prefix": read.query.get("key") or read.query.get("prefix"), "limit": 1, "keys_only": True}
-        own = (yield from self.send(Request("/data", query), deadline)).get("history_id")
+        own = (yield from self.read(Request("/data", query), "stale", deadline)).get("history_id")
         for history, version in self._fences:
             # Without both ids, the lock may be of this cluster.
             if history == own or None in (history, own):
@@ -114,7 +138,7 @@ class Session:
         """Returns `None` if the cluster has lost `version`, for which every node would wait in vain."""
         version = self.version
         request.query["min_version"] = version or None
-        with closing(Call(self.nodes, self._read_hedges, request, deadline, self.patience)) as call:
+        with self._call(request, deadline) as call:
             try:
                 while (body := (yield from call.round())) is None:
                     if call.is_kept_waiting():
@@ -130,6 +154,7 @@ class Session:
         if not (key.strip() and key.isascii() and key.isprintable()):
             raise ValueError("an idempotency key is 1 to 128 printable ASCII characters")
         request.is_change, request.idempotency_key = True, key
+        request.sends_age = True
         try:
             return (yield from self.send(request, deadline))
         except Rejected as error:
@@ -137,10 +162,18 @@ class Session:
                 yield from self.cover_unversioned(deadline)
             raise
 
-    def cover_unversioned(self, deadline: float) -> Steps[None]:
-        """After a response that has shown keys to be gone, but not since when. If this fails, the next read does it."""
+    def note_unversioned(self) -> None:
+        """After a response that has shown keys to be gone, but not since when. The next "session" read catches up."""
         with self._mutex.get():
             self._unversioned += 1
+
+    def is_version_behind(self) -> bool:
+        """Whether the client may have seen a later state than that of `version`."""
+        return self._covered < self._unversioned
+
+    def cover_unversioned(self, deadline: float) -> Steps[None]:
+        """Like `note_unversioned`, but tries to catch up at once, so that the next read needs no leader."""
+        self.note_unversioned()
         with suppress(Rejected):
             yield from self.catch_up(deadline, is_one_round=True)
 

@@ -49,13 +49,16 @@ class Send:
     node: str
     path: str
     query: dict[str, str]
-    headers: dict[str, str]
+    # The caller's own may hold a secret.
+    headers: dict[str, str] = field(repr=False)
     token: Token | None
     body: bytes | None
     # The longest silence of the node, in seconds.
     patience: float
     # The response is a stream of events, which is read up to the end of the event that has this line.
     until: bytes | None
+    # The `quorate-retry-age`, if any. It is asked for once the connection stands, which may take seconds.
+    retry_age_ms: Callable[[], int | None]
 
 
 class Turn:

@@ -63,7 +63,7 @@ class Ticket:
         if self.problem:
             return None
         with self._or_out_of_turn():
-            query = {"prefix": self._prefix, "min_version": version or None}
+            query = {"prefix": self._prefix, "consistency": "local", "min_version": version or None}
             request = Request("/data", query, patience=self._patience, is_urgent=True)
             listing = yield from self._session.send(request, deadline)
             places: list[tuple[int, str]] = [

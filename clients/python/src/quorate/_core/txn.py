@@ -52,8 +52,9 @@ def txn(
             raise
     if keyed.may_be_applied:
         # An empty transaction uses up the key, so that no silent node can apply the first attempt later.
+        empty = Request("/txn", body=b"{}", in_doubt_since=keyed.in_doubt_since)
         try:
-            yield from session.change(Request("/txn", body=b"{}", may_be_applied=True), keyed.idempotency_key, deadline)
+            yield from session.change(empty, keyed.idempotency_key, deadline)
         except Rejected:
             # It was applied already, and its response is in the record.
             keyed.ends_if_invalid = False

@@ -125,6 +125,8 @@ class Changes:
     def _list(self, deadline: float) -> Steps[list[Event]]:
         """Moves to the present, and returns how that differs from the known keys."""
         session, backoff = self._session, pauses()
+        if session.is_version_behind():
+            yield from session.check_version(deadline)
         while True:
             # `/watch` takes no `min_version`.
             seen = session.version

@@ -92,7 +92,8 @@ class HttpExchange:
         http = connection.http
         try:
             if origin.is_tls and not idle:
-                yield from connection.start_tls(tls, origin.host, self._patience)
+                # A trailing dot is for the resolver: neither a certificate nor SNI has one (RFC 6066).
+                yield from connection.start_tls(tls, origin.host.removesuffix(b"."), self._patience)
             request = self._encode(http, origin)
             self._is_sent = True
             # A node may reject a request without reading all of it. Its response says why.
@@ -118,6 +119,8 @@ class HttpExchange:
         send = self._send
         target = origin.path + send.path + (f"?{urlencode(send.query, quote_via=quote)}" if send.query else "")
         headers = {"host": origin.authority.decode(), **_HEADERS, **send.headers}
+        if (age_ms := send.retry_age_ms()) is not None:
+            headers["quorate-retry-age"] = str(age_ms)
         if send.body is not None:
             headers["content-length"] = str(len(send.body))
         head = h11.Request(method="GET" if send.body is None else "POST", target=target, headers=list(headers.items()))
