@@ -5,14 +5,14 @@ from contextlib import suppress
 import pytest
 from cluster import PATIENCE, Cluster, Gateway, http, one_mode, until
 
-from quorate import Unavailable
+from quorate import LockLost, Unavailable
 
 
 @pytest.mark.parametrize("mode", ["quorum", "raft"])
 def test_a_watch_and_a_lock_notice_an_empty_restart_that_they_have_missed(connect, mode, tmp_path, caplog):
     with Cluster(mode, tmp_path, size=2) as cluster:
         store, other = connect(cluster.urls), connect(cluster.urls)
-        with store.lock("lock", ttl=600) as lock:
+        with pytest.raises(LockLost), store.lock("lock", ttl=600) as lock:
             position = store.put("app/old", 0)
             watch = store.watch(prefix="app/", initial=True)
             assert len(watch.poll()) == 1
