@@ -9,7 +9,7 @@ use quorate_client::raw::QUEUE_PREFIX;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::security::{Grant, Role};
-use crate::store::LeaseId;
+use crate::store::{LeaseId, RETRY_PREFIX, shows_records};
 
 /// The low bits of a lease's number that name its owner. The others are random.
 const OWNER_BITS: u32 = 24;
@@ -92,8 +92,16 @@ impl Caller {
         if self.sees(key) { Ok(()) } else { Err(self.outside()) }
     }
 
+    /// Fails if a listing or watch of this prefix or key would show idempotency records to any but an admin. They
+    /// hold the values that transactions have read, whenever those were replaced.
+    pub(crate) fn check_records(&self, asked: &str) -> Result<(), ApiError> {
+        let overlaps = RETRY_PREFIX.starts_with(asked) || asked.starts_with(RETRY_PREFIX);
+        if overlaps && shows_records(asked) { self.check_role(Role::Admin) } else { Ok(()) }
+    }
+
     /// The longest prefix that has all the keys below `asked` which it may use. Fails if there can be none.
     pub(crate) fn narrow(&self, asked: &str) -> Result<String, ApiError> {
+        self.check_records(asked)?;
         if self.sees(asked) {
             return Ok(asked.to_owned());
         }

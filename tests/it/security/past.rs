@@ -16,7 +16,8 @@ fn write(secured: &Secured, leader: usize, target: &str, key: &str, value: &str)
 fn replace_secrets(secured: &Secured, leader: usize) -> u64 {
     let node = secured.node(leader);
     write(secured, leader, "/write", "password", "SECRET");
-    secured.root.done(node, "POST /delete", r#"{"key":"password"}"#);
+    let take = r#"{"then":[{"op":"read","key":"password"},{"op":"delete","key":"password"}]}"#;
+    secured.root.done(node, "POST /txn\nidempotency-key: take", take);
     write(secured, leader, "/write?ttl=1s", "code", "SECRET");
     until("the code has expired", || match secured.root.try_json(node, "/history?key=code")? {
         page if page["changes"][0]["reason"] == "expired" => Ok(()),
@@ -34,7 +35,9 @@ fn wait_until_known(secured: &Secured, caller: &Caller) {
 
 /// All that a caller can get of the past from one node, also by following the hints in a 410.
 fn past(secured: &Secured, nth: usize, caller: &Caller, through: u64) -> String {
-    let mut targets = vec!["/history".to_owned(), "/api/logs".to_owned()];
+    let mut targets = Vec::from(
+        ["/history", "/api/logs", "/data?prefix=_quorate", "/data?prefix=_quorate/retry/"].map(String::from),
+    );
     for from in 0..=through + 10 {
         targets.push(format!("/api/logs?from={from}"));
         targets.push(format!("/watch?from={from}&wait=0"));
@@ -77,6 +80,12 @@ fn a_new_token_sees_only_what_follows_and_a_rotation_keeps_that() {
             assert!(!seen.contains("SECRET"), "{mode} n{nth}: {seen}");
         }
 
+        let records = admin.done(node, "GET /data?prefix=_quorate/retry/", "");
+        let (record, _) = records["data"].as_object().unwrap().iter().next().unwrap();
+        for selected in [format!("key={record}"), "prefix=_quorate/".to_owned()] {
+            assert_eq!(late.ask(node, &format!("GET /watch?initial=true&{selected}"), "").0, 403);
+        }
+
         assert_eq!(late.done(node, "GET /history", "")["first"], floor + 1);
         for request in ["GET /watch?from=0", "GET /api/logs?from=1"] {
             let (status, text) = late.ask(node, request, "");
@@ -109,7 +118,6 @@ fn what_a_node_replays_or_has_missed_is_from_before_its_start() {
 
         let seen = past(&secured, other, &late, last);
         assert!(!seen.contains("SECRET"), "{mode}: {seen}");
-        // A follower of quorum mode gets a snapshot, and so has no past to show to anybody.
-        assert_eq!(past(&secured, other, &secured.root, last).contains("SECRET"), mode == "raft");
+        assert!(past(&secured, other, &secured.root, last).contains("SECRET"), "{mode}");
     }
 }

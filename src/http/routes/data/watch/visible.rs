@@ -12,7 +12,11 @@ use crate::security::Role;
 /// The narrowest filter for what `caller` may see of `asked`, and the caller by which its changes must still be filtered.
 pub(crate) fn narrow(asked: Filter, caller: Caller) -> Result<(Filter, Caller), ApiError> {
     let filter = match asked {
-        Filter::Key(key) => caller.check(Role::Read, &key).map(|()| Filter::Key(key))?,
+        Filter::Key(key) => {
+            caller.check(Role::Read, &key)?;
+            caller.check_records(&key)?;
+            Filter::Key(key)
+        }
         Filter::Prefix(prefix) => Filter::Prefix(caller.narrow(&prefix)?.into()),
     };
     // Such watches share the text of their events.
