@@ -76,8 +76,7 @@ impl LeaderFile {
         let mut file = self.directory.create(NEW_FILE)?;
         file.write_all(text.as_bytes())?;
         fsync::all(&file)?;
-        self.directory.rename(NEW_FILE, FILE)?;
-        self.directory.sync()?;
+        self.directory.install(&self.directory.path().join(NEW_FILE), FILE)?;
 
         *self.served.lock() = Some(origin);
         Ok(())
