@@ -189,7 +189,7 @@ async fn fetch(
     after: Option<&str>,
 ) -> Result<DataPage, String> {
     let (url, limit) = (format!("{node}/data"), limit.to_string());
-    let mut query = vec![("limit", limit.as_str())];
+    let mut query = vec![("consistency", "local"), ("limit", limit.as_str())];
     query.extend(prefix.map(|prefix| ("prefix", prefix)));
     query.extend(after.map(|after| ("after", after)));
     let answer = client.get(&url, &query).await.map_err(|error| format!("{url}: {error}"))?;

@@ -5,7 +5,7 @@ use clap::{Command, Subcommand};
 /// A test checks that each visible command is listed once.
 const GROUPS: [(&str, &[&str]); 9] = [
     ("Run", &["cluster", "serve"]),
-    ("Keys", &["put", "get", "delete", "txn", "ls", "data", "watch"]),
+    ("Keys", &["put", "get", "delete", "increment", "txn", "ls", "data", "watch"]),
     ("Undo", &["history", "revert"]),
     ("Coordination", &["lease", "lock", "elect"]),
     ("Monitoring", &["status", "top", "health", "doctor", "log"]),

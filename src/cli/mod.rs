@@ -57,6 +57,9 @@ enum CliCommand {
     /// Store a value
     #[command(after_help = EXIT_CODES_SHORT)]
     Put(commands::kv::PutArgs),
+    /// Add to a counter, and print its new value
+    #[command(after_help = EXIT_CODES_SHORT)]
+    Increment(commands::kv::increment::IncrementArgs),
     /// Print the value of a key
     #[command(after_help = EXIT_CODES_SHORT)]
     Get(commands::kv::GetArgs),
@@ -211,6 +214,7 @@ fn run_command(command: CliCommand) -> Result<(), CliError> {
         #[cfg(feature = "bench")]
         CliCommand::Bench(args) => block_on(commands::bench::run(args)),
         CliCommand::Put(args) => block_on(commands::kv::put(args)),
+        CliCommand::Increment(args) => block_on(commands::kv::increment::increment(args)),
         CliCommand::Get(args) => block_on(commands::kv::get(args)),
         CliCommand::Delete(args) => block_on(commands::kv::delete(args)),
         CliCommand::Txn(args) => block_on(commands::txn::txn(args)),

@@ -128,6 +128,7 @@ fn keys_of_intent(intent: &Intent, succeeded: bool) -> Vec<Key> {
             let changes = ops.iter().filter(|op| op.verb.writes() && !op.verb.is_of_tree());
             changes.map(|op| op.key.clone()).collect()
         }
+        Intent::Increment(increment) if succeeded => vec![increment.key.clone()],
         Intent::RenewSession(id) if succeeded => vec![id.key()],
         Intent::EndSession(end) if succeeded => vec![end.id.key()],
         _ => Vec::new(),

@@ -13,6 +13,8 @@ use crate::wire::{CLUSTER_ID, NODE_HEADER};
 pub(super) const HISTORY_ID: HeaderName = HeaderName::from_static("quorate-history-id");
 /// The header with a client's name for its request.
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// In a retry: the milliseconds since its first attempt was sent.
+pub(super) const RETRY_AGE: HeaderName = HeaderName::from_static("quorate-retry-age");
 
 /// Returns true if a request is meant for a certain cluster, and this node does not know itself to be of that one.
 pub(super) fn is_misdirected(replication: &Replication, headers: &HeaderMap) -> bool {

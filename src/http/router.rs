@@ -16,7 +16,7 @@ use super::middleware::gate::Gate;
 use super::openapi;
 use super::routes::admin::{backup, config, faults, members};
 use super::routes::data::{
-    delete_prefix, history, kv, lease, lease_list, list, read_write, transaction, watch,
+    delete_prefix, history, increment, kv, lease, lease_list, list, read_write, transaction, watch,
 };
 use super::routes::observe::{events, health, load, metrics, predict, probe, security, status};
 use super::routes::{consul, dashboard, nodes, peer};
@@ -61,6 +61,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         .routes(routes!(read_write::write))
         .routes(routes!(read_write::delete))
         .routes(routes!(delete_prefix::delete_prefix))
+        .routes(routes!(increment::increment))
         .routes(routes!(read_write::read))
         .routes(routes!(kv::get, kv::put, kv::delete))
         .routes(routes!(transaction::transact))

@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::store::{
-    Ages, Deadlines, DueChange, Entry, GraceReport, Graces, Key, RETRY_PREFIX, Store, Ttl, Version,
+    Ages, Deadlines, DueChange, Entry, GraceReport, Graces, Key, RETRY_PREFIX, RetryKey, Store, Ttl, Version,
 };
 
 /// The time after which a key that could not be deleted is due again.
@@ -30,6 +30,8 @@ const DELETES_ON_TIME: usize = 128;
 pub(crate) const DELETES_MAX: usize = 4_096;
 /// How long the next key must have been due for that.
 const LATE: Duration = Duration::from_millis(50);
+/// The time that a retry may have spent in transit, which its age does not count.
+const RETRY_TRANSIT_MAX: Duration = Duration::from_millis(500);
 /// Deadlines that are corrected before other tasks get their turn.
 const CORRECTED_AT_ONCE: usize = 1_024;
 
@@ -90,7 +92,14 @@ impl Expirations {
         self.0.changed.notify_one();
     }
 
-    /// The ages of the keys that expire.
+    /// A version below that of any earlier attempt of a retry that has arrived after `arrived_after`. `None` if
+    /// it does not tell its age.
+    pub(crate) fn late_since(&self, retry: &RetryKey, arrived_after: Instant) -> Option<Version> {
+        let first_sent = arrived_after.checked_sub(retry.age? + RETRY_TRANSIT_MAX);
+        Some(first_sent.map_or(0, |moment| self.0.deadlines.lock().ages().version_at(moment)))
+    }
+
+    /// The ages of the keys that expire, and of idempotency records.
     pub(crate) fn ages(&self) -> Ages {
         self.0.deadlines.lock().ages().clone()
     }

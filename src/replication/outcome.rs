@@ -106,6 +106,10 @@ pub struct Committed {
     pub report: Option<Box<Report>>,
 }
 
+/// Why the outcome of a retry is unknown although the node has not applied it.
+pub(crate) const OLDER_THAN_RECORDS: &str =
+    "it is older than the idempotency records that are kept, and another attempt may be stored";
+
 impl WriteFailure {
     /// A rejection before anybody has looked up whether the request was carried out already. An earlier attempt of an idempotent one may
     /// be stored, so nobody can say that it is not.

@@ -6,6 +6,8 @@
 //!
 //! Such a statement stays true, on any node of the same history. Time in transit or on disk is not counted, which makes keys late and
 //! never early. Of two statements the higher age holds.
+//!
+//! Ages also tell whether the idempotency records that were forgotten are all older than a retry.
 
 use std::time::Duration;
 
@@ -84,6 +86,13 @@ impl Ages {
     /// A time by which the version had been written, if one is known.
     pub(super) fn written_by(&self, version: Version) -> Option<Instant> {
         self.marks.get(self.marks.partition_point(|mark| mark.through < version)).map(|mark| mark.at)
+    }
+
+    /// The highest version that is known to have been written by `moment`.
+    pub(crate) fn version_at(&self, moment: Instant) -> Version {
+        self.marks[..self.marks.partition_point(|mark| mark.at <= moment)]
+            .last()
+            .map_or(0, |mark| mark.through)
     }
 
     /// Returns true if `other` makes some version older by more than the marks of two nodes differ anyway.

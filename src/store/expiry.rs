@@ -82,9 +82,6 @@ impl Deadlines {
             let at = ages.written_by(version).unwrap_or(now) + ttl.duration();
             deadlines.set(key, Deadline { at, version, ttl });
         }
-        if !deadlines.by_key.is_empty() {
-            deadlines.ages = ages;
-        }
         if let Some((version, ttl)) = store.newest_request() {
             deadlines.note_request(version, ttl, now);
         }
@@ -93,7 +90,14 @@ impl Deadlines {
             .get(RETRY_FLOOR)
             .filter(|held| !held.change.is_delete() && !store.holds_legacy(RETRY_FLOOR));
         deadlines.floor_version = floor.map_or(0, |floor| floor.version);
+        if deadlines.needs_ages() {
+            deadlines.ages = ages;
+        }
         deadlines
+    }
+
+    fn needs_ages(&self) -> bool {
+        !self.by_key.is_empty() || !self.requests.is_empty() || self.floor_version > 0
     }
 
     /// The number of keys that have one, requests not counted.
@@ -113,7 +117,7 @@ impl Deadlines {
         }
         self.clear(&change.key);
         let Some(ttl) = change.change.ttl() else {
-            if self.by_key.is_empty() {
+            if !self.needs_ages() {
                 self.ages = Ages::default();
             }
             return false;
@@ -127,6 +131,7 @@ impl Deadlines {
     /// As [`Deadlines::note`], for a request that is remembered from now on.
     pub(crate) fn note_request(&mut self, version: Version, ttl: Ttl, now: Instant) -> bool {
         let at = now + ttl.duration();
+        self.ages.note(version, now);
         match self.requests.back_mut().filter(|last| now < last.closed_at) {
             Some(last) => {
                 // Versions are given in the order of time: the leader stored all before this one no later than this one.
@@ -176,7 +181,7 @@ impl Deadlines {
         }
     }
 
-    /// The ages of the versions that expire.
+    /// The ages of the versions that expire, and of the requests that are or were remembered.
     pub(crate) fn ages(&self) -> &Ages {
         &self.ages
     }

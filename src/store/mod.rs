@@ -86,6 +86,7 @@ pub use txn::action::Action;
 pub(crate) use txn::action::Operation;
 pub(crate) use txn::bytes::value_or_bytes;
 pub(crate) use txn::draft::{Draft, GroupLimits};
+pub use txn::increment::Increment;
 pub(crate) use txn::json_equality::Skips;
 pub use txn::kept::KeptKeys;
 pub(crate) use txn::leased::{ClientTransaction, OpLeases};

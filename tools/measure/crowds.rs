@@ -140,7 +140,7 @@ fn listing_ms(peer: Peer, leader: SocketAddr) -> Option<f64> {
     let begun = Instant::now();
     let (target, body) = match peer.is_etcd() {
         true => ("POST /v3/kv/range", r#"{"key":"list","range_end":"lisu","serializable":true}"#),
-        false => ("GET /data?prefix=list", ""),
+        false => ("GET /data?prefix=list&consistency=local", ""),
     };
     let head = format!("{target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}", body.len());
     let mut stream = TcpStream::connect(leader).ok()?;
@@ -172,7 +172,9 @@ fn listings(peer: Peer, work: &Work, leader: SocketAddr) -> Result<Clients, Stri
         true => {
             text(r#"{"key":"key0","range_end":"key1","serializable":true}"#).posted_to("x", "/v3/kv/range")
         }
-        false => text(&format!("GET /data?prefix={KEY_PREFIX} HTTP/1.1\r\nhost: x\r\n\r\n")),
+        false => {
+            text(&format!("GET /data?prefix={KEY_PREFIX}&consistency=local HTTP/1.1\r\nhost: x\r\n\r\n"))
+        }
     };
     // A listing comes in chunks. After an error, the client connects again.
     let read_answer = Box::new(|bytes: &[u8]| {

@@ -8,6 +8,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::Consistency;
 use crate::client::NODES_PER_TIMEOUT;
 use crate::error::{Result, invalid};
 use crate::raw::{BaseUrl, Nodes, Notify, Token, Transport, Trust, http_builder, pem_sections, unquote};
@@ -33,6 +34,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 pub struct Builder {
     urls: Option<Vec<String>>,
     timeout: Option<Duration>,
+    consistency: Consistency,
     token: Option<String>,
     token_file: Option<PathBuf>,
     tls: TlsFiles,
@@ -51,6 +53,11 @@ impl Builder {
     /// is a CA or a certificate.
     pub fn urls(self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Builder {
         Builder { urls: Some(urls.into_iter().map(|url| url.as_ref().to_owned()).collect()), ..self }
+    }
+
+    /// What reads reflect unless they say otherwise: [`Consistency::Latest`] by default.
+    pub fn consistency(self, consistency: Consistency) -> Builder {
+        Builder { consistency, ..self }
     }
 
     /// The deadline of a call, with all its retries: 10 s by default. One node gets a third of it, and the next one is asked too
@@ -143,7 +150,10 @@ impl Builder {
         let notify = self
             .notify
             .unwrap_or_else(|| Arc::new(|line: &str| tracing::info!(target: "quorate_client", "{line}")));
-        Ok(Client::of(Nodes::new(transport.map_err(invalid)?.watching(files), urls, false, notify), timeout))
+        let nodes = Nodes::new(transport.map_err(invalid)?.watching(files), urls, false, notify);
+        let mut client = Client::of(nodes, timeout);
+        client.consistency = self.consistency;
+        Ok(client)
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::Consistency;
 use crate::error::{Cause, Error, Hint, Result};
 use crate::raw::{Attempts, BaseUrl, Effect, NodeRequest, Nodes, QueryParams, Response, Retry};
 use crate::turns::Turns;
@@ -22,12 +23,14 @@ pub(crate) const NODES_PER_TIMEOUT: u32 = 3;
 pub struct Client {
     pub(crate) nodes: Nodes,
     pub(crate) timeout: Duration,
+    /// What a read reflects unless it says otherwise.
+    pub(crate) consistency: Consistency,
     turns: Arc<Turns>,
-    /// Any node serves reads, so they do not queue behind calls that wait for a leader.
+    /// Any node serves local reads, so they do not queue behind calls that wait for a leader.
     pub(crate) read_turns: Arc<Turns>,
     /// The highest version that it has written or read: the `min_version` of its reads.
     seen: Arc<AtomicU64>,
-    /// It has seen that something is absent, and could not learn at which version.
+    /// It has seen that something is absent, and has not learnt at which version.
     pub(crate) must_catch_up: Arc<AtomicBool>,
     /// The last read had no response.
     pub(crate) is_in_doubt: Arc<AtomicBool>,
@@ -88,6 +91,7 @@ impl Client {
         Client {
             nodes,
             timeout,
+            consistency: Consistency::default(),
             turns: Arc::new(Turns::new()),
             read_turns: Arc::new(Turns::new()),
             seen: Arc::default(),

@@ -24,7 +24,7 @@
 //!
 //! - A call finds the leader and fails over, within [one deadline](Builder::timeout).
 //! - A change is retried with an idempotency key, so it is applied once. If it fails, [`Error`] says whether it may have been applied.
-//! - A client reads its own writes and never goes back in time, at any node, unless [told otherwise](Consistency).
+//! - A read reflects every write that was acknowledged before it, unless [told otherwise](Consistency).
 //! - A [`Watch`] outlasts any outage, and a [`Lock`] excludes `quorate lock` and the Python client too.
 //! - Any future may be dropped: the next call avoids a node that was silent, and locks and leases are released in the background.
 //!

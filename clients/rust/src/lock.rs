@@ -104,7 +104,7 @@ impl Client {
 
     /// The present holder of a lock or leader of an election. A key that holds other data has none.
     pub async fn leader(&self, name: &str) -> Result<Option<Leader>> {
-        self.leader_with(name, Consistency::Session).await
+        self.leader_with(name, self.consistency).await
     }
 
     /// The same, read with this consistency.

@@ -31,10 +31,10 @@ impl Drop for Doubt<'_> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// All that this client has written or seen.
-    #[default]
+    /// All that this client has written or seen. Any node serves it.
     Session,
-    /// Also every write that was acknowledged to anybody before the call. It takes one more request, and a leader.
+    /// Every write that was acknowledged to anybody before the call. It needs the leader.
+    #[default]
     Latest,
     /// Whatever the node has.
     Stale,
@@ -72,7 +72,7 @@ pub(crate) fn first_key(key: &str) -> QueryParams {
 impl Client {
     /// The entry of a key, or `None` if it does not exist.
     pub fn get(&self, key: impl Into<String>) -> Get<'_> {
-        Get { client: self, key: key.into(), consistency: Consistency::Session }
+        Get { client: self, key: key.into(), consistency: self.consistency }
     }
 
     /// The entries whose keys begin with `prefix`, in key order and as they were at one moment.
@@ -87,7 +87,7 @@ impl Client {
     /// ```
     pub fn list(&self, prefix: impl Into<String>) -> List<'_> {
         let query = QueryParams::default().with("prefix", Some(prefix.into()));
-        List { client: self, query, consistency: Consistency::Session }
+        List { client: self, query, consistency: self.consistency }
     }
 
     pub(crate) async fn read(
@@ -97,11 +97,16 @@ impl Client {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Response> {
-        let is_owed = consistency != Consistency::Stale && self.must_catch_up.load(Ordering::Relaxed);
-        if is_owed || consistency == Consistency::Latest {
-            self.catch_up(deadline).await?;
-            self.must_catch_up.fetch_and(!is_owed, Ordering::Relaxed);
+        if consistency == Consistency::Latest {
+            let query = query.clone().with("consistency", Some("linearizable"));
+            return self.call(deadline, || NodeRequest::Get { path, query: query.clone() }).await;
         }
+
+        if consistency == Consistency::Session && self.must_catch_up.load(Ordering::Relaxed) {
+            self.catch_up(deadline).await?;
+            self.must_catch_up.store(false, Ordering::Relaxed);
+        }
+        let query = &query.clone().with("consistency", Some("local"));
         self.read_turns.run(deadline, Box::pin(self.read_at_once(path, query, consistency, deadline))).await
     }
 
@@ -144,7 +149,7 @@ impl Get<'_> {
     }
 
     pub(crate) async fn send(self) -> Result<Option<(Entry, Response)>> {
-        let Get { client, key, mut consistency } = self;
+        let Get { client, key, consistency } = self;
         let (deadline, query) = (client.deadline(), QueryParams::default().with("key", Some(&key)));
         loop {
             if let Some(response) = existing(client.read("/read", &query, consistency, deadline).await)? {
@@ -152,11 +157,13 @@ impl Get<'_> {
                 client.note(entry.version);
                 return Ok(Some((entry, response)));
             }
-            if consistency == Consistency::Stale {
+            // A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
+            if consistency == Consistency::Latest {
+                client.must_catch_up.store(true, Ordering::Relaxed);
+            }
+            if consistency != Consistency::Session {
                 return Ok(None);
             }
-            // A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
-            consistency = Consistency::Session;
             let first = first_key(&key).with("keys_only", Some(true));
             let listing: Listing<IgnoredAny> =
                 client.read("/data", &first, consistency, deadline).await?.parse(Effect::Read)?;

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::client::Backoff;
 use crate::raw::{Effect, Response};
-use crate::{Cause, Client, Entry, Error, Result, Value, Write};
+use crate::{Cause, Client, Consistency, Entry, Error, Result, Value, Write};
 
 /// The shortest TTL that nodes take.
 const TTL_MIN: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ impl Client {
         let keeps_expiry = !options(self.put(key, ())).sets_expiry();
         let (mut backoff, mut last) = (Backoff::new(), None);
         loop {
-            let read = self.get(key).send().await?;
+            let read = self.get(key).consistency(Consistency::Latest).send().await?;
             let version = read.as_ref().map_or(0, |(old, _)| old.version);
             let lifetime = match &read {
                 Some((old, response)) if keeps_expiry => Lifetime::of(old, response)?,

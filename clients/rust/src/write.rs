@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::client::existing;
 use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis, random_id};
-use crate::{BoxFuture, Cause, Client, Error, Rejection, Result, Value};
+use crate::{BoxFuture, Cause, Client, Entry, Error, Rejection, Result, Value};
 
 /// Where a quorum holds a write before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +70,21 @@ impl Client {
         }
         self.change("/write", Value::new(&Body { key: key.into(), value }), |done| {
             done?.version(Effect::Change)
+        })
+    }
+
+    /// Adds to the integer of a key atomically, and returns the new entry. A missing key counts as 0, and the key
+    /// keeps its expiry or lease. Another value, or an overflow, fails with [`Cause::Invalid`].
+    ///
+    /// ```no_run
+    /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
+    /// let minute = std::time::Duration::from_secs(60);
+    /// let calls: i64 = store.increment("calls/ada", 1).ttl(minute).await?.value.parse()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn increment(&self, key: impl Into<String>, by: i64) -> Write<'_, Entry> {
+        self.change("/increment", Value::new(&json!({"key": key.into(), "by": by})), |done| {
+            done?.parse(Effect::Change)
         })
     }
 
@@ -149,6 +164,14 @@ impl Write<'_, u64> {
     /// has neither.
     pub fn keep_ttl(self) -> Self {
         self.with("keep_ttl", true)
+    }
+}
+
+/// The options of [`Client::increment`].
+impl Write<'_, Entry> {
+    /// Deletes the key after this time, from a second on, unless it has an expiry or a lease already.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        self.with("ttl", millis(ttl))
     }
 }
 

@@ -6,12 +6,14 @@ mod delete_parts;
 mod delete_prefix;
 mod delete_preview;
 mod deleted;
+pub(crate) mod increment;
 pub(crate) mod ls;
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use quorate_client::envelope;
+use quorate_client::raw::BaseUrl;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -181,12 +183,15 @@ fn written(answer: &Response, verb: &str) -> Result<String, serde_json::Error> {
 /// The guarantees of a read or a listing.
 #[derive(Args)]
 struct ConsistencyOptions {
-    /// Raft mode: the response reflects every write that was acknowledged before
+    /// The response reflects every write that was acknowledged before. The default in raft mode, and with several URLs
     #[arg(long, conflicts_with = "min_acks")]
     linearizable: bool,
-    /// Raft mode: as --linearizable, but a round trip faster, by relying on the leader's lease and so on clocks
+    /// As --linearizable, but in raft mode a round trip faster, by relying on the leader's lease and so on clocks
     #[arg(long, conflicts_with_all = ["linearizable", "min_acks"])]
     lease_read: bool,
+    /// Read the node's own copy, which needs no leader and may be stale. The default in quorum mode with one URL
+    #[arg(long, conflicts_with_all = ["linearizable", "lease_read", "min_acks"])]
+    local: bool,
     /// Quorum mode, at the leader: wait until N followers, or all, hold the result. Linearizable if N is at least WRITE_QUORUM
     #[arg(long, value_name = "N")]
     min_acks: Option<QuorumSize>,
@@ -196,20 +201,38 @@ struct ConsistencyOptions {
 }
 
 impl ConsistencyOptions {
-    fn query(&self) -> QueryParams {
-        QueryParams::default().with("min_acks", self.min_acks).with("min_version", self.min_version).with(
-            "consistency",
-            self.linearizable.then_some("linearizable").or(self.lease_read.then_some("lease")),
-        )
+    /// The options for `target`. Whoever lists several nodes asks the cluster, and not one copy.
+    fn at(mut self, target: &Target) -> ConsistencyOptions {
+        let names_none = self.name().is_none() && self.min_acks.is_none() && self.min_version.is_none();
+        self.linearizable |= names_none && target.each_node().len() > 1;
+        self
     }
 
-    /// Adds the option of the other mode to an error of `command`.
-    fn advise(&self, error: CliError, command: &str) -> CliError {
-        match (&error, self.linearizable || self.lease_read, self.min_acks) {
-            (CliError::Usage(message), true, _) if message.contains("MODE=raft") => error.map(|message| {
-                format!("{message}\nHere: `quorate {command} --min-acks N`, with the leader's --url")
-            }),
-            (CliError::Usage(_), _, Some(_)) => {
+    fn name(&self) -> Option<&'static str> {
+        let names = [(self.linearizable, "linearizable"), (self.lease_read, "lease"), (self.local, "local")];
+        names.into_iter().find_map(|(is_given, name)| is_given.then_some(name))
+    }
+
+    /// Sends a read with these guarantees, and returns the node that has responded.
+    async fn read(
+        &self,
+        target: &Target,
+        path: &str,
+        query: QueryParams,
+    ) -> Result<(BaseUrl, Response), CliError> {
+        let query = query.with("min_acks", self.min_acks).with("min_version", self.min_version);
+        let request = NodeRequest::Get { path, query: query.with("consistency", self.name()) };
+        if self.linearizable || self.lease_read {
+            target.send_to_leader(&request).await
+        } else {
+            target.send(&request).await
+        }
+    }
+
+    /// Adds the option of the other mode to an error.
+    fn advise(&self, error: CliError) -> CliError {
+        match (&error, self.min_acks) {
+            (CliError::Usage(_), Some(_)) => {
                 error.map(|message| format!("{message}\nIn raft mode, --linearizable is the option for that"))
             }
             _ => error,
@@ -217,7 +240,7 @@ impl ConsistencyOptions {
     }
 }
 
-/// Arguments of `get`. Without options, the node answers with its own copy.
+/// Arguments of `get`.
 #[derive(Args)]
 pub(crate) struct GetArgs {
     /// The key
@@ -242,15 +265,16 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     struct FoundFields {
         value: Box<RawValue>,
     }
-    let query = args.consistency.query().with("key", Some(&args.key)).with("quorum", args.quorum);
-    let answer = args.target.get("/read", query).await?;
+    let consistency =
+        if args.quorum.is_some() { args.consistency } else { args.consistency.at(&args.target) };
+    let query = QueryParams::default().with("key", Some(&args.key)).with("quorum", args.quorum);
+    let (_, answer) = consistency.read(&args.target, "/read", query).await?;
     if answer.status == 404 && args.key.ends_with('/') && !args.target.json {
         remark(&format!("to list the keys below it: quorate ls {}", shell_word(&args.key)));
     }
 
     if args.binary {
-        let found: FoundFields =
-            parse(&answer, Effect::Read).map_err(|error| args.consistency.advise(error, "get KEY"))?;
+        let found: FoundFields = parse(&answer, Effect::Read).map_err(|error| consistency.advise(error))?;
         return emit_bytes(&bytes_of(found.value.get())).map(|_| ());
     }
     let mut is_no_text = false;
@@ -281,7 +305,7 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
                 .into(),
         ));
     }
-    printed.map_err(|error| args.consistency.advise(error, "get KEY"))
+    printed.map_err(|error| consistency.advise(error))
 }
 
 /// Arguments of `data`.
@@ -310,9 +334,9 @@ pub(crate) struct DataArgs {
 
 pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
     let DataArgs { prefix, mut after, limit, keys_only, raw, consistency, mut target } = args;
+    let consistency = consistency.at(&target);
     let query = |limit, after: &Option<String>| {
-        consistency
-            .query()
+        QueryParams::default()
             .with("keys_only", keys_only.then_some(true))
             .with("prefix", prefix.as_ref())
             .with("limit", limit)
@@ -320,18 +344,17 @@ pub(crate) async fn data(args: DataArgs) -> Result<(), CliError> {
     };
     if target.json {
         // Without `expiry`, an import of this would make every key permanent.
-        let answer =
-            target.get("/data", query(limit, &after).with("expiry", (!keys_only).then_some(true))).await?;
+        let query = query(limit, &after).with("expiry", (!keys_only).then_some(true));
+        let (_, answer) = consistency.read(&target, "/data", query).await?;
         return target.finish(&answer, Effect::Read, |_| Ok(String::new()));
     }
     // Read in pages, so that a large store does not fill the memory here. Each page shows its own moment.
     let mut left = limit.unwrap_or(u64::MAX);
     loop {
-        let page_request =
-            NodeRequest::Get { path: "/data", query: query(Some(left.min(PAGE_ENTRIES)), &after) };
-        let (url, answer) = target.send(&page_request).await?;
+        let (url, answer) =
+            consistency.read(&target, "/data", query(Some(left.min(PAGE_ENTRIES)), &after)).await?;
         if !answer.is_success() {
-            return Err(consistency.advise(refused(&answer, Effect::Read), "data"));
+            return Err(consistency.advise(refused(&answer, Effect::Read)));
         }
         // All pages come from one node: another one may be behind it.
         target.urls = vec![url];

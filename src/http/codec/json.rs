@@ -18,7 +18,7 @@ use utoipa::ToSchema;
 
 use crate::config::parse_duration;
 use crate::input::{Content, to_utf8};
-use crate::store::{ClientTransaction, OpLeases, Transaction, value_or_bytes};
+use crate::store::{ClientTransaction, OpLeases, Transaction};
 use crate::wire::Epoch;
 
 /// How a condition is sent.
@@ -93,16 +93,8 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
         let text: Option<Text<'_>> = serde_json::from_str(bytes.map_or("null", RawValue::get))
             .map_err(|_| de::Error::custom("`value_base64` must be a string"))?;
         let text = text.map(|Text(text)| text);
-        let value_base64 = match value.map(RawValue::get) {
-            None => text,
-            // A struct may send an empty string for a field that is not set.
-            Some("null") => text.filter(|text| !text.is_empty()),
-            // `value` wins, but a malformed field is an error all the same.
-            Some(_) => {
-                value_or_bytes(None, text.as_deref()).map_err(de::Error::custom)?;
-                None
-            }
-        };
+        // A struct may send an empty string for a field that is not set.
+        let value_base64 = text.filter(|text| value.is_none() || !text.is_empty());
 
         Ok(WriteBody {
             key: key.ok_or_else(|| de::Error::missing_field("key"))?,
@@ -122,14 +114,14 @@ fn check_field(name: &str) -> Result<(), String> {
     let place = match &*plain {
         "quorum" => "/write?quorum=1",
         "durability" => "/write?durability=disk",
-        "ttl" => "/write?ttl=30s",
+        "ttl" | "ttlms" | "expiresinms" => "/write?ttl=30s",
         "lease" => "/write?lease=ID",
         "consistency" | "minversion" | "minacks" => "/read?key=k&min_version=1",
         "idempotencykey" => {
             return Err(format!("`{name}` belongs in the header idempotency-key, not in the body"));
         }
         "ifversion" | "ifmatch" | "ifnonematch" | "expectedversion" | "prevversion" | "prevvalue"
-        | "prevexist" => CONDITION_PLACE,
+        | "prevexist" | "version" => CONDITION_PLACE,
         _ if is_if => CONDITION_PLACE,
         _ => return Ok(()),
     };

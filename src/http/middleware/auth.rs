@@ -75,8 +75,8 @@ pub(crate) fn required(method: &Method, route: &str) -> Principal {
         {
             Principal::Client(Role::Read)
         }
-        "/write" | "/delete" | "/delete_prefix" | "/kv/{*key}" | "/lease" | "/lease/keep_alive"
-        | "/lease/revoke" | "/predict/probe" => Principal::Client(Role::Write),
+        "/write" | "/delete" | "/delete_prefix" | "/increment" | "/kv/{*key}" | "/lease"
+        | "/lease/keep_alive" | "/lease/revoke" | "/predict/probe" => Principal::Client(Role::Write),
         // Their bodies say whether they write.
         "/txn" | "/api/command" => Principal::Client(Role::Read),
         // The node that gets the request checks the token again, for its own route.

@@ -31,6 +31,8 @@ parameters! {
     IfNoneMatch(Header, "if-none-match", String);
     /// The request may be sent again with this name, and is done once
     IdempotencyKey(Header, "idempotency-key", String);
+    /// In a retry: the milliseconds since the first attempt that may have been stored was sent
+    RetryAge(Header, "quorate-retry-age", u64);
     /// `memory` or `disk`: where the quorum must hold the write; the leader's DURABILITY if not given. Raft mode always waits for the disk
     WithDurability(Query, "durability", String);
     /// Ask that many nodes that are in sync, or `all`, this one included, and return the newest value
@@ -42,9 +44,9 @@ parameters! {
     MinAcks(Query, "min_acks", u64);
     /// Wait until this node holds every write up to this version
     MinVersion(Query, "min_version", u64);
-    /// `local`, which is the default; in raft mode also `linearizable`: the response reflects every write acknowledged before the
-    /// read began (in quorum mode min_acks asks for that); or `lease`: the same with one round trip less, if the members' clocks
-    /// run at the same rate
+    /// `linearizable`: the response reflects every write acknowledged before the read began. That is the default in raft mode,
+    /// unless another guarantee is named; in quorum mode only the leader serves it. `lease`: the same, in raft mode with one round
+    /// trip less, if the members' clocks run at the same rate. `local`: this node's own copy
     Consistency(Query, "consistency", String);
     /// `true`: the response has bytes in `value_base64` instead of `value`
     Base64(Query, "base64", bool);

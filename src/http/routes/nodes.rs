@@ -23,7 +23,7 @@ use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::relay::streamed;
 use crate::http::codec::response::{EXPIRES_IN, REPLAYED};
 use crate::http::extract::{AnyBody, Path};
-use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY};
+use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY, RETRY_AGE};
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
 use crate::replication::reason::Reason;
@@ -33,13 +33,14 @@ use crate::wire::{Failure, SENDER_HEADER};
 /// The route.
 pub(crate) const PATH: &str = "/api/nodes/{node_id}/{*path}";
 
-const REQUEST_HEADERS: [HeaderName; 8] = [
+const REQUEST_HEADERS: [HeaderName; 9] = [
     HeaderName::from_static(SENDER_HEADER),
     ACCEPT,
     AUTHORIZATION,
     CONTENT_TYPE,
     HISTORY_ID,
     IDEMPOTENCY_KEY,
+    RETRY_AGE,
     IF_MATCH,
     IF_NONE_MATCH,
 ];

@@ -147,7 +147,7 @@ pub(crate) fn is_write(method: &Method, path: &str) -> Option<bool> {
     match (method, path) {
         (
             &Method::POST,
-            "/write" | "/delete" | "/delete_prefix" | "/txn" | "/lease" | "/lease/keep_alive"
+            "/write" | "/delete" | "/delete_prefix" | "/increment" | "/txn" | "/lease" | "/lease/keep_alive"
             | "/lease/revoke",
         ) => Some(true),
         (&Method::GET | &Method::HEAD, "/read") => Some(false),

@@ -8,6 +8,8 @@
 //! many, and many at a time: one entry, the *floor* ([`RETRY_FLOOR`]), names the last of them. So they need no tombstones, no deadlines of
 //! their own, and no place among the ordered keys.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize, Serializer};
 use twox_hash::XxHash3_64;
 
@@ -36,6 +38,10 @@ pub struct RetryKey {
     fingerprint: u64,
     ttl: Ttl,
     remembered_max: usize,
+    /// How long before its arrival its client has sent an attempt that may be stored. Only the node that it
+    /// has reached knows this.
+    #[serde(skip)]
+    pub(crate) age: Option<Duration>,
 }
 
 impl Serialize for RetryKey {
@@ -61,7 +67,7 @@ impl RetryKey {
         });
         // With the share that is forgotten at a time on top, `remembered_min` are left.
         let remembered_max = remembered_min + remembered_min / (FORGOTTEN_SHARE - 1);
-        RetryKey { name: name.to_owned(), fingerprint, ttl, remembered_max }
+        RetryKey { name: name.to_owned(), fingerprint, ttl, remembered_max, age: None }
     }
 
     /// The key under which its outcome is remembered.

@@ -298,9 +298,10 @@ impl Store {
         self.find_request(&retry.key()).is_some()
     }
 
-    /// The version up to which requests are forgotten.
-    pub(crate) fn requests_forgotten_through(&self) -> Version {
-        self.index.read().requests.floor
+    /// Returns true if this request has no record, but an attempt with a version above `late_since` may have had one.
+    pub(crate) fn may_have_forgotten(&self, retry: &RetryKey, late_since: Version) -> bool {
+        let forgotten_through = self.index.read().requests.floor;
+        late_since < forgotten_through && !self.remembers(retry)
     }
 
     /// The record under this key.

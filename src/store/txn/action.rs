@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::store::{Change, Intent, KeptKeys, Key, RetryKey, Transaction, Version, json_len};
+use crate::store::{Change, Increment, Intent, KeptKeys, Key, RetryKey, Transaction, Version, json_len};
 
 /// A change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,5 +77,12 @@ impl From<Transaction> for Action {
 impl From<Intent> for Action {
     fn from(intent: Intent) -> Action {
         Action::Intent(intent.into())
+    }
+}
+
+impl From<Increment> for Action {
+    fn from(increment: Increment) -> Action {
+        let kept = KeptKeys { then: vec![increment.key.clone()], otherwise: Vec::new() };
+        Action::from(Intent::Increment(increment)).keeping_ttls(kept)
     }
 }

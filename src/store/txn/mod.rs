@@ -10,6 +10,7 @@ pub(crate) mod action;
 pub(crate) mod bytes;
 mod disguised;
 pub(crate) mod draft;
+pub(super) mod increment;
 pub(crate) mod json_equality;
 pub(crate) mod kept;
 pub(crate) mod leased;

@@ -4,10 +4,12 @@
 //! and followers see ordinary transactions only.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::draft::{GroupLimits, PREFIX_KEYS_MAX};
+use super::increment::Increment;
 use super::kept::KeptKeys;
 use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
 use crate::store::consul::{self, Op, Report, Session, SessionEnd, SessionId};
@@ -36,6 +38,8 @@ pub enum Intent {
     CompareBytes(Vec<usize>, Arc<Intent>),
     /// The writes of these keys keep their expiry or lease. It is part of no other intent.
     KeepTtl(KeptKeys, Arc<Intent>),
+    /// Adds to a counter. Clients send it inside `KeepTtl`.
+    Increment(Increment),
     /// Operations of Consul's API. Its transaction succeeds if all of them do.
     Consul(Vec<Op>),
     /// See [`Session::renewed`].
@@ -48,7 +52,7 @@ impl Intent {
     /// Its client may send it again.
     pub(crate) fn retry(&self) -> Option<&RetryKey> {
         match self {
-            Intent::DeletePrefix { retry, .. } => retry.as_ref(),
+            Intent::DeletePrefix { retry, .. } | Intent::Increment(Increment { retry, .. }) => retry.as_ref(),
             Intent::CompareBytes(_, intent) | Intent::KeepTtl(_, intent) => intent.retry(),
             Intent::RequireLeases(_, transaction) => transaction.retry.as_ref(),
             Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => None,
@@ -59,12 +63,33 @@ impl Intent {
         if let Intent::KeepTtl(keys, _) = self { Some(keys) } else { None }
     }
 
+    pub(crate) fn increment(&self) -> Option<&Increment> {
+        match self {
+            Intent::KeepTtl(_, intent) => intent.increment(),
+            Intent::Increment(increment) => Some(increment),
+            _ => None,
+        }
+    }
+
+    /// The intent to resolve now. A counter whose time is over keeps nothing, and begins anew: its expiry deletes
+    /// only the version that it has seen, so a busy counter would outlive it for ever.
+    pub(crate) fn as_of(&self, draft: &Draft<'_>, time_left: &dyn Fn(&str) -> Option<Duration>) -> &Intent {
+        let is_overdue = self.increment().is_some_and(|increment| increment.is_overdue(draft, time_left));
+        match self {
+            Intent::KeepTtl(_, increment) if is_overdue => increment,
+            _ => self,
+        }
+    }
+
     /// Bytes of its JSON, about.
     pub(crate) fn size_bytes(&self) -> usize {
         PART_OVERHEAD_BYTES
             + match self {
                 Intent::DeletePrefix { prefix, retry } => {
                     json_len(prefix) + retry.as_ref().map_or(0, RetryKey::size_bytes)
+                }
+                Intent::Increment(Increment { key, retry, .. }) => {
+                    2 * (json_len(key) + PART_OVERHEAD_BYTES) + retry.as_ref().map_or(0, RetryKey::size_bytes)
                 }
                 Intent::RequireLeases(_, transaction) => transaction.size_bytes(),
                 Intent::CompareBytes(_, intent) => intent.size_bytes(),
@@ -106,8 +131,11 @@ impl Intent {
                 intent.resolve(draft, limits)?.0.decide_bytes(positions, draft)
             }
             Intent::KeepTtl(keys, intent) => {
-                keys.resolve(intent.resolve(draft, limits)?.0, draft, limits.time_left)
+                // `as_of` has decided that the keys live, and the clock may have moved on since.
+                let (inner, _) = intent.resolve(draft, GroupLimits { time_left: &|_| None, ..limits })?;
+                keys.resolve(inner, draft, limits.time_left)
             }
+            Intent::Increment(increment) => increment.resolve(draft, limits.time_left)?,
             Intent::Consul(ops) => {
                 let (transaction, report) = consul::plan(ops, draft, limits);
                 return Ok((transaction, Some(report.into())));

@@ -22,8 +22,9 @@ pub(crate) const OLDEST_PEER: &str = "0.10.0";
 /// The protocol of this build, and the only one that it accepts.
 const PROTOCOL: u32 = 3;
 
-/// What this build announces. A leader of [`OLDEST_PEER`] withholds writes from a node that lacks one of them.
-const FEATURES: [&str; 13] = [
+/// What this build announces. A leader of [`OLDEST_PEER`] withholds writes from a node that lacks one of the
+/// first 13.
+const FEATURES: [&str; 14] = [
     "ttl",
     "transactions",
     "idempotency",
@@ -37,6 +38,7 @@ const FEATURES: [&str; 13] = [
     "unlisted_sessions",
     "keep_ttl",
     "late_writes",
+    "increment",
 ];
 
 /// The version of a node, and what it understands. Unknown fields and features of newer builds are no error.

@@ -171,7 +171,7 @@ fn each_exit_code_stands_for_its_situation() {
     // 2, 3, 4 and 5 as a healthy cluster answers.
     ok(cluster.ask(0, &["put", "k", "1"]));
     fails(cluster.ask(0, &["put", "k", "2", "--quorum", "3"]), 2, "invalid_request");
-    fails(cluster.ask(0, &["get", "k", "--linearizable"]), 2, "--min-acks");
+    fails(cluster.ask(0, &["get", "k", "--linearizable", "--local"]), 2, "cannot be used");
     fails(cluster.ask(0, &["get", "nobody"]), 3, "key_not_found");
     fails(cluster.ask(0, &["delete", "nobody"]), 3, "key_not_found");
     fails(cluster.ask(0, &["put", "k", "2", "--if-version", "9"]), 4, "version_mismatch");

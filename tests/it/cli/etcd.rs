@@ -25,7 +25,7 @@ fn prefixes_are_listed_watched_and_deleted() {
     }
     assert_eq!(printed(url, &["data", "--keys-only", "--min-acks", "2"]), "a&/1\na&/2\nb\n");
     assert_eq!(printed(url, &["data", "--keys-only", "--min-version", "3", "--after", "a&/2"]), "b\n");
-    assert_fails(url, &["data", "--linearizable"], 2, "quorate data --min-acks N");
+    assert_eq!(printed(url, &["data", "--linearizable", "--keys-only", "--prefix", "b"]), "b\n");
 
     cluster.kill(&[1]);
     let urls = [1, 2].map(|node| cluster.nodes[node].url()).join(",");

@@ -277,7 +277,9 @@ fn a_client_never_goes_back_in_time() {
     let cut = format!("/faults/{}", cluster.nodes[2].health()["node_id"].as_str().unwrap());
     assert_eq!(cluster.nodes[0].text("PUT", &cut, Some(r#"{"cut":"both"}"#)).0, 200);
     let all = urls(&cluster);
-    let client = |order: &[usize]| builder(order.iter().map(|node| &all[*node])).build().unwrap();
+    let client = |order: &[usize]| {
+        builder(order.iter().map(|node| &all[*node])).consistency(Consistency::Session).build().unwrap()
+    };
     let (writer, reader) = (client(&[2, 1]), client(&[1, 2, 0]));
     run(async {
         writer.delete("gone").await.unwrap();

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_client::Cause;
+use quorate_client::{Cause, Consistency};
 
 use super::tunnel::Tunnel;
 use super::{HOUR, Store, builder, run, within};
@@ -29,7 +29,7 @@ fn a_crowd_of_calls_takes_turns() {
             assert!(tunnel.requests() < 300);
             let error = hasty.keep_alive("1").await.unwrap_err();
             assert!(!error.message().contains("other calls"), "a renewal takes no turn: {error}");
-            let error = hasty.get("k").await.unwrap_err();
+            let error = hasty.get("k").consistency(Consistency::Session).await.unwrap_err();
             assert!(!error.message().contains("other calls"), "reads have a line of their own: {error}");
         };
         tokio::select! {
@@ -49,7 +49,10 @@ fn a_read_gets_past_the_writes_that_wait_for_a_frozen_leader() {
     let (leader, tunnel) = (&cluster.nodes[0], Tunnel::to(&cluster.nodes[0]));
     leader.write("?quorum=all", "k", 1);
     run(async {
-        let store = builder([tunnel.url.clone(), cluster.nodes[1].url()]).build().unwrap();
+        let store = builder([tunnel.url.clone(), cluster.nodes[1].url()])
+            .consistency(Consistency::Session)
+            .build()
+            .unwrap();
         let patient = store.with_timeout(HOUR);
         leader.freeze();
         let read = async {

@@ -1,10 +1,14 @@
 //! The readers' types tolerate missing fields, so a misspelled one would go unnoticed without real responses.
 
+use std::sync::Arc;
+
 use quorate_client::api::{Details, Health, Member, Status};
 
+use crate::support::command::run;
 use crate::support::durable::Durable;
 use crate::support::members::Members;
-use crate::support::processes::{Process, until};
+use crate::support::processes::{Cluster, Process, until};
+use crate::support::proxy::Proxies;
 
 /// Checks what every leader tells, and returns it for the fields of its mode.
 fn check_leader(leader: &Process, mode: &str) -> (Health, Status) {
@@ -60,4 +64,14 @@ fn responses_of_raft_mode_fill_the_types() {
     assert!(health.commit_index > Some(0) && health.last_applied > Some(0), "{health:?}");
     assert_eq!((health.leader_id, status.term), (Some(health.node_id), health.term));
     assert!(status.synchronous.is_some() && status.nodes.iter().all(|node| node.match_index.is_some()));
+}
+
+#[test]
+fn the_error_for_a_redirect_says_where_it_leads() {
+    let (cluster, proxies) = (Cluster::start(1, 1, &[]), Proxies::new());
+    let redirect = "HTTP/1.1 302 Found\r\nlocation: https://login.example/\r\ncontent-length: 0\r\n\r\n";
+    let url = proxies.rewriting(cluster.nodes[0].addr(), Arc::new(move |_, _| redirect.into()));
+
+    let (_, _, said) = run(&["get", "k", "--url", &url.to_string()], &[]);
+    assert!(said.contains("a redirect to https://login.example/"), "{said}");
 }

@@ -157,7 +157,8 @@ impl Tour {
             "quorate elect",
             "quorate txn",
             "transfer ",
-            "count ",
+            "quorate increment",
+            "allow ",
         ];
         let changes = changes.iter().any(|part| command.contains(part));
         let is_right = if changes { run() } else { wait_until(run) };
@@ -324,17 +325,6 @@ fn the_commands_at_a_shell_do_what_the_tour_says() {
     assert_eq!(cluster.ask(0, &["get", "motto"]).1, "\"as you like it\"\n");
 }
 
-/// A shell's function that carries out each write of the key `visits`, but loses the first answers to the first few.
-const LOSSY: &str = r#"
-quorate() {
-  local sent; sent="$LOST/$(printf %s "$*" | cksum | tr ' ' -)"
-  if [ "$1 $2" = "put visits" ] && [ ! -e "$sent" ] && [ "$(ls "$LOST" | wc -l)" -lt 5 ]; then
-    touch "$sent"; command quorate "$@" > /dev/null 2>&1; return 6
-  fi
-  command quorate "$@"
-}
-"#;
-
 /// Runs the recipes on the cluster that the page starts in its line `nth_start`. Only the port of its
 /// introduction is changed, and the shell gets no variable that the page does not set.
 fn check_recipes(nth_start: usize) {
@@ -352,16 +342,13 @@ fn check_recipes(nth_start: usize) {
     let cluster = LocalCluster::start(&Vec::from_iter(options.split(' ')));
     let export = export.replace(&url, &cluster.nodes[0].1);
 
-    let lost =
-        std::env::temp_dir().join(format!("quorate-lost-{}-{:x}", std::process::id(), fastrand::u64(..)));
     let mut tour = Tour {
         ports: Vec::new(),
         printed: String::new(),
-        prelude: format!("set -o pipefail; LOST={}\n{export}{LOSSY}", lost.display()),
+        prelude: format!("set -o pipefail\n{export}"),
         counts_followers: !options.contains("raft"),
     };
     tour.require_jq();
-    std::fs::create_dir(&lost).unwrap();
     let mut checked = 0;
     for Block { language, text } in blocks(page) {
         match language.as_str() {
@@ -374,8 +361,6 @@ fn check_recipes(nth_start: usize) {
         }
     }
     assert!(checked > 15, "only {checked} commands were found");
-    assert!(std::fs::read_dir(&lost).unwrap().count() >= 5, "no answer was lost");
-    std::fs::remove_dir_all(&lost).unwrap();
 }
 
 #[test]

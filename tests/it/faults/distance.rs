@@ -79,8 +79,7 @@ fn overlapping_messages_lose_and_reorder_no_write_in_quorum_mode() {
     let (cluster, _links) = quorum_apart(Duration::from_millis(20));
     count_up(&cluster.nodes[0], &cluster.nodes[0], "min_acks=2");
     assert_eq!(cluster.converged(&[0, 1, 2]).len(), 8);
-    let rejected = cluster.nodes[0].get("/read?key=k&consistency=lease").unwrap();
-    assert!(rejected.status == 400 && rejected.body.to_string().contains("min_acks"), "{rejected:?}");
+    assert_eq!(cluster.nodes[0].get("/read?key=k&consistency=lease").unwrap().status, 404);
 }
 
 /// Shows R56.

@@ -120,7 +120,7 @@ fn the_leader_serves_the_reads_that_wait_at_a_member_that_stops() {
         (&*format!("/read?key=k&min_version={version}"), 200, "new"),
         (&*format!("/kv/k?min_version={version}"), 200, "new"),
         (&*format!("/data?min_version={version}"), 200, "new"),
-        ("/read?key=k&consistency=linearizable", 200, "new"),
+        ("/read?key=k", 200, "new"),
         ("/read?key=none&consistency=linearizable", 404, "key_not_found"),
         ("/kv/k?consistency=lease", 200, "new"),
         ("/data?consistency=linearizable", 200, "new"),
@@ -135,7 +135,7 @@ fn the_leader_serves_the_reads_that_wait_at_a_member_that_stops() {
         stream
     });
     // Connections are accepted in order.
-    assert_eq!(members.nodes[stopped].get("/read?key=k").unwrap().ok()["value"], "old");
+    assert_eq!(members.nodes[stopped].get("/read?key=k&consistency=local").unwrap().ok()["value"], "old");
     members.nodes[stopped].stop();
 
     for ((target, status, text), mut stream) in reads.into_iter().zip(streams) {

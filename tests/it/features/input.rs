@@ -274,3 +274,15 @@ fn quotes_around_a_directory_or_the_token_are_named() {
     let (code, _, stderr) = run(&["get", "k"], &[("QUORATE_URL", "\"127.0.0.1:0,127.0.0.1:0\"")]);
     assert!(code == 2 && stderr.contains("remove the quotes"), "{stderr}");
 }
+
+/// The lines of an export and the responses of reads have these fields.
+#[test]
+fn a_write_rejects_an_expiry_or_a_version_in_its_body() {
+    let cluster = crate::support::processes::Cluster::start(1, 1, &[]);
+    for (field, place) in [("ttl_ms", "?ttl="), ("expires_in_ms", "?ttl="), ("version", "?if_version=")] {
+        let body = format!(r#"{{"key":"k","value":1,"{field}":5000}}"#);
+        let (status, text) = cluster.nodes[0].text("POST", "/write", Some(&body));
+        assert!(status == 400 && text.contains(place), "{field}: {text}");
+    }
+    assert_eq!(cluster.nodes[0].get("/read?key=k").unwrap().status, 404);
+}

@@ -35,8 +35,8 @@ fn a_listing_waits_for_versions_and_for_followers() {
     }
     assert_eq!(list(&followers[0], "min_acks=1"), (421, "not_leader".into()));
     assert_eq!(list(&followers[0], "min_version=99999999"), (504, "not_caught_up".into()));
-    check_advice(leader, "quorum=2", "min_acks=N");
-    check_advice(leader, "consistency=linearizable", "min_acks=N");
+    check_advice(leader, "quorum=2", "consistency=linearizable");
+    assert_eq!(list(leader, "consistency=linearizable"), (200, "10".into()));
     check_advice(leader, "min_acks=3", "from 1 to 2");
 
     // Nothing is unreplicated, but a leader that nobody confirms may have been replaced.
@@ -63,6 +63,6 @@ fn a_linearizable_listing_has_every_acknowledged_write_or_fails() {
     check_advice(behind, "min_acks=1", "consistency=linearizable");
 
     members.kill(&[leader, other]);
-    assert_eq!(list(&members.nodes[slow], "consistency=linearizable"), (503, "unavailable".into()));
-    assert_eq!(list(&members.nodes[slow], ""), (200, "10".into()));
+    assert_eq!(list(&members.nodes[slow], ""), (503, "unavailable".into()));
+    assert_eq!(list(&members.nodes[slow], "consistency=local"), (200, "10".into()));
 }

@@ -80,7 +80,11 @@ fn a_minority_refuses_and_the_majority_goes_on() {
     assert_eq!((again.status, &again.json()["error"]), (504, &json!("quorum_timeout")), "{again:?}");
     let read = members.nodes[leader].get("/read?key=k&consistency=linearizable").unwrap();
     assert_eq!((read.status, &read.body["error"]), (503, &json!("unavailable")), "{read:?}");
-    assert_eq!(members.nodes[leader].get("/read?key=k").unwrap().status, 200, "its own copy it shows");
+    assert_eq!(
+        members.nodes[leader].get("/read?key=k&consistency=local").unwrap().status,
+        200,
+        "its own copy it shows"
+    );
     others.iter().for_each(|node| members.nodes[*node].thaw());
     until("writes go on", || {
         let answer = members.nodes[leader].try_write("", "k", [3]);

@@ -160,7 +160,7 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
                 assert!(shown["value"].is_object() && shown.get("value_base64").is_none(), "{shown}");
             }
         }
-        for unused in [json!("AAH/"), json!(""), Value::Null] {
+        for unused in [json!(""), Value::Null] {
             let body = json!({"key": "both", "value": 1, "value_base64": unused});
             assert_eq!(post("/write", &body)["value"], 1);
             assert_eq!(post("/delete", &body)["status"], "success");
@@ -185,6 +185,7 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             ("/write", json!({"key": "k", "value": null, "value_base64": 7})),
             ("/write", json!({"key": "k", "value": 1, "value_base64": "no base64"})),
             ("/write", json!({"key": "k", "value": 1, "value_base64": true})),
+            ("/write", json!({"key": "k", "value": 1, "value_base64": "AAH/"})),
             ("/delete", json!({"key": "k", "value_base64": "no base64"})),
             ("/api/command", json!({"op": "write", "key": "k", "value": null, "value_base64": "A"})),
             ("/txn", json!({"then": [{"op": "write", "key": "k", "value_base64": "A"}]})),

@@ -135,7 +135,8 @@ async fn reads_give_the_guarantees_asked_for_or_say_why_not() {
         (0, "&quorum=5", 400, "invalid_request"),
         (0, "&min_acks=4", 400, "invalid_request"),
         (0, "&quorum=2&min_acks=2", 400, "invalid_request"),
-        (0, "&consistency=linearizable", 400, "invalid_request"),
+        (0, "&quorum=2&consistency=linearizable", 400, "invalid_request"),
+        (1, "&consistency=linearizable", 421, "not_leader"),
         (0, "&consistency=strong", 400, "invalid_request"),
         (1, "&min_acks=2", 421, "not_leader"),
     ] {

@@ -141,7 +141,7 @@ fn reads_that_wait_in_raft_mode_have_a_limit() {
             "{query}"
         );
     }
-    assert_eq!(node.get("/read?key=k").unwrap().status, 404);
+    assert_eq!(node.get("/read?key=k&consistency=local").unwrap().status, 404);
     for number in 1..=3 {
         assert_eq!(node.post("/write", &json!({"key": "k", "value": number})).unwrap().status, 200);
     }

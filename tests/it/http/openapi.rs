@@ -300,6 +300,8 @@ fn check_any(document: &mut Document, node: &Process) {
         ("/delete", r#"{"key":"none"}"#),
         ("/delete_prefix", r#"{"prefix":"none"}"#),
         ("/delete_prefix", r#"{"prefix":""}"#),
+        ("/increment", r#"{"key":"counter"}"#),
+        ("/increment", r#"{"key":"counter","by":0.5}"#),
         ("/txn", r#"{"then":[{"op":"write","key":"k","value":1,"lease":"10000-00000000000000ff"}]}"#),
         (
             "/txn",

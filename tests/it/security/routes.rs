@@ -64,6 +64,7 @@ const TABLE: &[(&str, &str, &str, Needs)] = &[
     ("PUT /kv/{key}", "/kv/KEY?if_version=1", "1", Write),
     ("DELETE /kv/{key}", "/kv/KEY", "", Write),
     ("POST /delete_prefix", "/delete_prefix", r#"{"prefix":"KEY"}"#, Write),
+    ("POST /increment", "/increment", r#"{"key":"KEY"}"#, Write),
     ("POST /api/command", "/api/command", r#"{"op":"write","key":"KEY","value":1}"#, Write),
     ("POST /api/command", "/api/command", r#"{"op":"delete","key":"KEY"}"#, Write),
     ("POST /txn", "/txn", r#"{"then":[{"op":"delete","key":"KEY"}]}"#, Write),

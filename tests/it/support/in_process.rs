@@ -181,7 +181,7 @@ impl InProcess {
         }
         let mut contents = Vec::new();
         for node in 0..self.nodes.len() {
-            let (status, data) = self.get(node, "/data").await;
+            let (status, data) = self.get(node, "/data?consistency=local").await;
             assert_eq!(status, 200, "{data}");
             contents.push(serde_json::json!([data["version"], data["data"]]));
         }

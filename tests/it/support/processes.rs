@@ -392,7 +392,7 @@ impl Process {
 
     /// All that the node there holds, if it answers in time.
     pub(crate) fn data_of(addr: SocketAddr, time_limit: Duration) -> Result<Data, String> {
-        let answer = Client::new(addr, time_limit).send("GET", "/data", None);
+        let answer = Client::new(addr, time_limit).send("GET", "/data?consistency=local", None);
         let answer = answer.map_err(|silence| silence.to_string())?;
         let Some(entries) = answer.body["data"].as_object() else { return Err(format!("{answer:?}")) };
         let number = |value: &Value| value.as_u64().unwrap();

@@ -135,7 +135,7 @@ impl<'a> Client<'a> {
             Intent::DeletePrefix { .. } => "DeletePrefix replayed",
             Intent::RequireLeases(..) => "RequireLeases replayed",
             Intent::CompareBytes(..) => "CompareBytes replayed",
-            Intent::KeepTtl(..) => "KeepTtl replayed",
+            Intent::KeepTtl(..) | Intent::Increment(_) => "KeepTtl replayed",
             Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => {
                 unreachable!("it has no key")
             }

@@ -7,12 +7,14 @@
 //! | [`prefixes`] | `DeletePrefix`, `Consul` | a delete takes the keys at its position |
 //! | [`leased`] | `RequireLeases` | no key outlives its lease |
 //! | [`kept`] | `KeepTtl` | a key keeps its expiry or lease |
+//! | [`counter`] | `Increment` | each increment counts once |
 //! | [`ballast`] | | a full store loses nothing |
 //!
 //! Half of the requests that can have an idempotency key have one ([`client`]). Consul's API has none.
 
 mod ballast;
 mod client;
+mod counter;
 mod kept;
 mod leased;
 mod locks;
@@ -36,7 +38,7 @@ pub const VERSIONS: u64 = 100;
 /// A healed cluster has this long to end all sessions and to expire the ballast.
 const SETTLING: Duration = Duration::from_secs(60);
 
-pub const MUST_HAPPEN: [&str; 25] = [
+pub const MUST_HAPPEN: [&str; 26] = [
     "locks acquired",
     "locks denied",
     "locks confirmed",
@@ -54,6 +56,7 @@ pub const MUST_HAPPEN: [&str; 25] = [
     "writes within their lease",
     "writes after their lease",
     "leases kept",
+    "counters seen",
     "expiries kept",
     "KeepTtl replayed",
     "idempotent retries",
@@ -114,12 +117,13 @@ pub struct Scenarios {
 
 impl Scenarios {
     pub async fn run_one(&self, client: &Client<'_>, workload: Workload) {
-        match client.draw(|rng| rng.u8(..11)) {
+        match client.draw(|rng| rng.u8(..12)) {
             0 if workload == Workload::FullStore => ballast::fill(client).await,
             1 => prefixes::delete(client).await,
             2 => leased::write(client).await,
             3..=5 => self.register.swap(client).await,
             6 => kept::write(client).await,
+            7 => counter::increment(client).await,
             _ => self.locks.use_session(client).await,
         };
     }

@@ -140,7 +140,8 @@ impl<'a> NodeRequest<'a> {
         let NodeRequest::Get { path: "/read" | "/data" | "/lease" | "/leases", query } = self else {
             return None;
         };
-        let asks_leader = query.get("consistency").or(query.get("min_acks")).is_some();
+        let asks_leader =
+            query.get("consistency").is_some_and(|name| name != "local") || query.get("min_acks").is_some();
         (!asks_leader && query.get("quorum") != Some("all")).then_some(query)
     }
 
@@ -210,7 +211,7 @@ impl<'a> NodeRequest<'a> {
                 let changed = events.into_iter().filter_map(|event| event.key);
                 key.into_iter().chain(data.into_keys()).chain(changed).any(|key| !query.selects(&key))
             }
-            NodeRequest::Post { path: "/write" | "/delete", body, .. } => {
+            NodeRequest::Post { path: "/write" | "/delete" | "/increment", body, .. } => {
                 keys(&response.body).key.is_some_and(|key| Some(key) != keys(body).key)
             }
             _ => false,

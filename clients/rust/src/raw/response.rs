@@ -21,6 +21,8 @@ pub struct Response {
     pub body: Bytes,
     /// The history that the versions of a listing or a watch belong to.
     pub(crate) history_id: Option<String>,
+    /// Where a redirect leads.
+    pub(super) location: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -37,13 +39,18 @@ struct ErrorBody {
 
 impl Response {
     pub fn new(status: u16, body: Bytes) -> Response {
-        Response { status, body, history_id: None }
+        Response { status, body, history_id: None, location: None }
     }
 
     /// All but the body.
     pub(super) fn begun(response: &reqwest::Response) -> Response {
-        let history_id = response.headers().get(HISTORY_ID).and_then(|id| Some(id.to_str().ok()?.to_owned()));
-        Response { status: response.status().as_u16(), body: Bytes::new(), history_id }
+        let header = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+        Response {
+            status: response.status().as_u16(),
+            body: Bytes::new(),
+            history_id: header(HISTORY_ID),
+            location: if response.status().is_redirection() { header("location") } else { None },
+        }
     }
 
     pub fn is_success(&self) -> bool {
@@ -127,7 +134,10 @@ impl Response {
                 format!("{error}: {message} (the leader is {leader})")
             }
             Some(ErrorBody { error, message, .. }) => format!("{error}: {message}"),
-            None => format!("status {}: {}", self.status, self.excerpt()),
+            None => match &self.location {
+                Some(location) => format!("status {}: a redirect to {location}", self.status),
+                None => format!("status {}: {}", self.status, self.excerpt()),
+            },
         };
         let (code, version) =
             body.filter(|body| body.node_id.is_some()).map(|body| (body.error, body.version)).unzip();

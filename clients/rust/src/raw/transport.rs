@@ -19,6 +19,7 @@ use crate::error::{Cause, Error, Hint};
 /// The time in which a connection must be made.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+const RETRY_AGE: &str = "quorate-retry-age";
 const CLUSTER_ID: &str = "quorate-cluster-id";
 pub(super) const HISTORY_ID: &str = "quorate-history-id";
 
@@ -89,6 +90,8 @@ pub struct Transport {
     /// A node of another cluster, or with another history, rejects the request.
     pub(super) cluster_id: Option<String>,
     pub(super) history_id: Option<String>,
+    /// For a retry: the time since the first attempt that may be stored was sent.
+    pub(super) retry_age: Option<Duration>,
     /// Set whenever a part of a response arrives.
     pub(super) has_progressed: Option<Arc<AtomicBool>>,
     /// Whether a connection stays open for the next request.
@@ -124,6 +127,7 @@ impl Transport {
             files: Arc::default(),
             cluster_id: None,
             history_id: None,
+            retry_age: None,
             has_progressed: None,
             keeps_alive: true,
         })
@@ -231,6 +235,9 @@ impl Transport {
             if let Some(id) = id {
                 request = request.header(name, id);
             }
+        }
+        if let Some(age) = self.retry_age {
+            request = request.header(RETRY_AGE, (age.as_millis() + 1).to_string());
         }
         if !self.keeps_alive {
             request = request.header("connection", "close");

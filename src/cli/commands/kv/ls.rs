@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use super::ConsistencyOptions;
 use crate::cli::CliError;
 use crate::cli::output::{emit, shown_key};
-use crate::cli::remote::{Effect, NodeRequest, Target, parse};
+use crate::cli::remote::{Effect, QueryParams, Target, parse};
 use crate::wire::DataPage;
 
 /// Keys that are asked for at a time.
@@ -34,13 +34,14 @@ pub(crate) struct LsArgs {
 pub(crate) async fn ls(args: LsArgs) -> Result<(), CliError> {
     let LsArgs { prefix, delimiter, null, consistency, mut target } = args;
     let (prefix, is_terminal) = (prefix.unwrap_or_default(), io::stdout().is_terminal());
+    let consistency = consistency.at(&target);
     let (mut after, mut last) = (None::<String>, String::new());
     loop {
-        let query = consistency.query().with("prefix", Some(&prefix)).with("keys_only", Some(true));
+        let query = QueryParams::default().with("prefix", Some(&prefix)).with("keys_only", Some(true));
         let query = query.with("limit", Some(PAGE_KEYS)).with("after", after.as_ref());
-        let (url, response) = target.send(&NodeRequest::Get { path: "/data", query }).await?;
+        let (url, response) = consistency.read(&target, "/data", query).await?;
         let page: DataPage<IgnoredAny> =
-            parse(&response, Effect::Read).map_err(|error| consistency.advise(error, "ls"))?;
+            parse(&response, Effect::Read).map_err(|error| consistency.advise(error))?;
         // All pages come from one node: another one may be behind it.
         target.urls = vec![url];
         let (mut lines, mut is_directory) = (String::new(), false);

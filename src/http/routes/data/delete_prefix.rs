@@ -17,7 +17,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, LeaderErrors};
-use crate::http::openapi::parameters::{IdempotencyKey, WithDurability, WriteQuorum};
+use crate::http::openapi::parameters::{IdempotencyKey, RetryAge, WithDurability, WriteQuorum};
 use crate::replication::outcome::Request;
 use crate::security::Role;
 use crate::store::Intent;
@@ -60,7 +60,7 @@ struct DeletePrefixResponse<'a> {
 /// keys must also fit into one message, in which each takes its length plus 82 bytes. That message has `min(BACKLOG_MAX_BYTES,
 /// MAX_PEER_BODY_BYTES - BATCH_MAX_BYTES) / 4` bytes, but between one and eight times MAX_BODY_BYTES.
 #[utoipa::path(post, path = "/delete_prefix", tag = "store", request_body = DeletePrefixRequest,
-    params(WriteQuorum, IdempotencyKey, WithDurability),
+    params(WriteQuorum, IdempotencyKey, RetryAge, WithDurability),
     responses(
         (status = 200, description = "No key had the prefix at `version`, and the quorum holds that", body = DeletePrefixResponse),
         CommitErrors, LeaderErrors,

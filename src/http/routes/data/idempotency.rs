@@ -1,5 +1,8 @@
 //! `Idempotency-Key`: requests that a client may send again, and that are done once.
 
+use std::time::Duration;
+
+use axum::http::HeaderMap;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 
@@ -7,7 +10,7 @@ use super::reserved::check_retry;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::media_type::is_released_text;
-use crate::http::ids::IDEMPOTENCY_KEY;
+use crate::http::ids::{IDEMPOTENCY_KEY, RETRY_AGE};
 use crate::replication::outcome::{Request, Written};
 use crate::store::{RetryKey, Ttl};
 
@@ -26,8 +29,12 @@ pub(crate) fn retry_key_of(
     body: &[u8],
     is_text: impl FnOnce() -> bool,
 ) -> Result<Option<Box<RetryKey>>, ApiError> {
+    let age = retry_age(headers)?;
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
-    let Some(value) = values.next() else { return Ok(None) };
+    let Some(value) = values.next() else {
+        let problem = "quorate-retry-age needs an idempotency-key: this attempt has stored nothing";
+        return if age.is_some() { Err(ApiError::invalid(problem)) } else { Ok(None) };
+    };
     let name = value.to_str().ok().filter(|_| values.next().is_none()).and_then(parse_name);
     let name = name.ok_or_else(|| {
         ApiError::invalid(format!(
@@ -50,10 +57,23 @@ pub(crate) fn retry_key_of(
     })?;
     // Without the file all clients are one, and a retry must be recognised at an open node of the cluster too.
     let own_name = if api.security.has_auth_file() { api.caller().retry_name(name) } else { None };
-    let retry = RetryKey::new(own_name.as_deref().unwrap_or(name), &parts, ttl, api.limits.idempotency_max);
+    let mut retry =
+        RetryKey::new(own_name.as_deref().unwrap_or(name), &parts, ttl, api.limits.idempotency_max);
+    retry.age = age;
     check_retry(api, &retry)?;
     // In a box: few requests have one, and the future of each would hold room for it.
     Ok(Some(Box::new(retry)))
+}
+
+fn retry_age(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
+    let mut values = headers.get_all(RETRY_AGE).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    match value.to_str().ok().and_then(|text| text.parse().ok()) {
+        Some(ms) if values.next().is_none() => Ok(Some(Duration::from_millis(ms))),
+        _ => Err(ApiError::invalid(
+            "quorate-retry-age: send it once, as a whole number of milliseconds; this attempt has stored nothing",
+        )),
+    }
 }
 
 /// Carries out a transaction. Of one with an idempotency key, an error advises to send it again.

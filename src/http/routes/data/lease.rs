@@ -20,7 +20,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{DoneBy, SuccessStatus, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors, ServiceErrors};
-use crate::http::openapi::parameters::{IdempotencyKey, WithDurability};
+use crate::http::openapi::parameters::{IdempotencyKey, RetryAge, WithDurability};
 use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
 use crate::replication::outcome::{Reads, Request, Unavailable, WriteFailure, Written};
@@ -77,7 +77,7 @@ impl LeaseResponse<'_> {
 ///
 /// Beyond LEASES_MAX the response is 503, or 504 with an `idempotency-key`, because an earlier attempt may have created a lease.
 #[utoipa::path(post, path = "/lease", operation_id = "grant_lease", tag = "store", request_body = NewLeaseRequest,
-    params(IdempotencyKey, WithDurability),
+    params(IdempotencyKey, RetryAge, WithDurability),
     responses(
         (status = 200, description = "The lease was created", body = LeaseResponse),
         CommitErrors, LeaderErrors, GrowthErrors,
@@ -104,7 +104,7 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
 /// longest. If all followers have restarted too, or if renewals may have been lost in a power cut or a forced recovery, every
 /// lease gets its whole TTL again.
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,
-    params(IdempotencyKey, WithDurability),
+    params(IdempotencyKey, RetryAge, WithDurability),
     responses(
         (status = 200, description = "The lease's TTL begins again", body = LeaseResponse),
         CommitErrors, LeaderErrors, LeaseErrors,
@@ -132,7 +132,7 @@ pub(crate) async fn keep_alive(State(api): State<Arc<Api>>, request: JsonBody) -
 /// its first keys, and can no longer be renewed. The rest are deleted in the background, by the next leader if need be. A backup
 /// of that moment keeps them if it is restored in raft mode.
 #[utoipa::path(post, path = "/lease/revoke", operation_id = "revoke_lease", tag = "store", request_body = LeaseRequest,
-    params(IdempotencyKey, WithDurability),
+    params(IdempotencyKey, RetryAge, WithDurability),
     responses(
         (status = 200, description = "The lease has ended, and its keys are deleted", body = LeaseResponse),
         CommitErrors, LeaderErrors, LeaseErrors,

@@ -184,8 +184,7 @@ pub(crate) async fn data(State(api): State<Arc<Api>>, head: Parts) -> Result<Res
 fn listing_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
     if query.text("quorum").is_some() {
         return Err(ApiError::invalid(
-            "a listing shows one node, so it takes no quorum. To see every acknowledged write, use consistency=linearizable in raft \
-             mode, and in quorum mode min_acks=N at the leader, N at least WRITE_QUORUM; to see your own, use min_version",
+            "a listing shows one node, so it takes no quorum. To see every acknowledged write, use consistency=linearizable; to see your own, use min_version",
         ));
     }
     parse_read_options(api, query)

@@ -4,6 +4,7 @@ pub(crate) mod conditions;
 pub(crate) mod delete_prefix;
 pub(crate) mod history;
 pub(crate) mod idempotency;
+pub(crate) mod increment;
 pub(crate) mod kv;
 pub(crate) mod large;
 pub(crate) mod lease;

@@ -29,7 +29,7 @@ use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
-    ReadQuorum, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
+    ReadQuorum, RetryAge, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::http::routes::stopping::read_at_leader;
 use crate::mode::Durability;
@@ -67,7 +67,7 @@ pub(crate) struct DeleteResponse<'a> {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Stored<'a> {
+pub(super) struct Stored<'a> {
     /// The version that it was given.
     version: u64,
     /// Followers that had it when this was answered.
@@ -105,7 +105,7 @@ struct AckResponse {
 ///
 /// **Misplaced fields.** These are 400 in the body of `/write`, `/delete`, `/api/command` and `DELETE /kv/{key}`, in snake, kebab
 /// or camel case: `if`, `if_…`, `expected_version`, `prev_version`, `prev_value`, `prev_exist`, `quorum`, `durability`, `ttl`,
-/// `lease`, `consistency`, `min_version`, `min_acks` and `idempotency_key`.
+/// `ttl_ms`, `expires_in_ms`, `version`, `lease`, `consistency`, `min_version`, `min_acks` and `idempotency_key`.
 ///
 /// **Retries.** An `idempotency-key` has 1 to 128 characters, in quotes if there are spaces. A success, a 412 and the 404 of a
 /// delete or a lease are replayed, also by a full store; only `acks` and `node_id` may differ. A 507 is not remembered. The same
@@ -116,9 +116,12 @@ struct AckResponse {
 /// changes of that key too, and only then does a retry write again. Retrying with `if_version` alone is safe as well, but a 412
 /// may then mean that an earlier attempt took effect.
 ///
+/// A retry should send `quorate-retry-age`. If the node has no record, but may have forgotten one of that age, it applies
+/// nothing, and responds with 504.
+///
 /// **Quorum.** In raft mode, `quorum=all` counts the voters of that moment.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
-    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64, KeepTtl),
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64, KeepTtl),
     responses((status = 200, description = "The leader and the quorum hold the change", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(
     State(api): State<Arc<Api>>,
@@ -138,7 +141,7 @@ struct DeleteRequest {
 
 /// Delete a key; answered once the quorum of followers knows.
 #[utoipa::path(post, path = "/delete", tag = "store", request_body = DeleteRequest,
-    params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability),
+    params(WriteQuorum, IfVersion, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability),
     responses((status = 200, description = "The leader and the quorum hold the change", body = DeleteResponse), DeleteErrors))]
 pub(crate) async fn delete(
     State(api): State<Arc<Api>>,
@@ -260,7 +263,7 @@ pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, Api
 }
 
 impl<'a> Stored<'a> {
-    fn new(api: &'a Api, written: &'a Written, traced_since: Option<Instant>) -> Stored<'a> {
+    pub(super) fn new(api: &'a Api, written: &'a Written, traced_since: Option<Instant>) -> Stored<'a> {
         let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
         let ack =
             |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
@@ -279,7 +282,7 @@ impl<'a> Stored<'a> {
     }
 
     /// The response to a write of `value`, or without one to a delete.
-    fn respond(self, key: &str, value: Option<&Value>, bytes_as: BytesAs) -> Response {
+    pub(super) fn respond(self, key: &str, value: Option<&Value>, bytes_as: BytesAs) -> Response {
         let status = SuccessStatus::Success;
         let Some(value) = value else {
             return serialized(&DeleteResponse { status, key, stored: self }, key.len());
@@ -320,7 +323,7 @@ struct ReadResponse<'a> {
     node_id: &'a str,
 }
 
-/// Read a key: this node's own copy, or with the guarantees asked for.
+/// Read a key. Unless the query says otherwise, that is linearizable in raft mode, and this node's own copy in quorum mode.
 ///
 /// Without `quorum`, the response has the time that is left of a TTL, and the key's `lease`. A token that may not use that lease
 /// sees only `leased`.
@@ -369,29 +372,30 @@ pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
     found.expires.then(|| api.replication.time_left(key).map_or(0, millis))
 }
 
-/// The guarantees that a query asks for.
+/// The guarantees that a query asks for. In raft mode, one that names none is linearizable.
 pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<Guarantees, ApiError> {
-    let consistency = query.text("consistency").map(str::to_ascii_lowercase);
-    let options = ReadOptions {
+    let mut options = ReadOptions {
         quorum: query.quorum("quorum")?,
         min_acks: query.quorum("min_acks")?,
         min_version: query.number("min_version", 0)?,
-        is_linearizable: matches!(consistency.as_deref(), Some("linearizable" | "lease")),
+        is_linearizable: false,
     };
-    match consistency.as_deref() {
-        None | Some("local") => {}
-        Some("linearizable" | "lease") if matches!(api.replication, Replication::Raft(_)) => {}
-        Some(asked @ ("linearizable" | "lease")) => {
-            return Err(ApiError::invalid(format!(
-                "consistency={asked} belongs to MODE=raft; in quorum mode ask the leader with \
-                 min_acks=N, N at least WRITE_QUORUM"
-            )));
-        }
+    let consistency = query.text("consistency").map(str::to_ascii_lowercase);
+    let is_linearizable = match consistency.as_deref() {
+        None => options == ReadOptions::default() && matches!(api.replication, Replication::Raft(_)),
+        Some("local") => false,
+        Some("linearizable" | "lease") => true,
         Some(other) => {
             return Err(ApiError::invalid(format!(
                 "consistency {other:?} is unknown: it can be local or linearizable, or lease"
             )));
         }
+    };
+
+    if is_linearizable {
+        let needed = api.replication.linearizable();
+        options.is_linearizable = needed.is_linearizable;
+        options.min_acks = options.min_acks.max(needed.min_acks);
     }
     Ok(Guarantees { options, trusts_lease: consistency.as_deref() == Some("lease") })
 }
@@ -439,7 +443,7 @@ struct CommandResponse {
 #[utoipa::path(post, path = "/api/command", operation_id = "command", tag = "store", request_body = CommandRequest,
     params(
         ("quorum" = Option<u64>, Query, minimum = 1, description = "The quorum, as for /write, /delete or /read"),
-        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, WithDurability, Base64,
+        IfVersion, MinAcks, MinVersion, Consistency, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64,
     ),
     responses(
         (status = 200, description = "The response of /write, /delete or /read", body = CommandResponse),

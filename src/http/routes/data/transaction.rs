@@ -18,7 +18,7 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{BytesAs, DoneBy, Raw, Shown, SuccessStatus, mark_replayed, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
-use crate::http::openapi::parameters::{Base64, IdempotencyKey, WithDurability, WriteQuorum};
+use crate::http::openapi::parameters::{Base64, IdempotencyKey, RetryAge, WithDurability, WriteQuorum};
 use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
 use crate::replication::outcome::{Request, Write, WriteFailure, Written};
@@ -40,7 +40,7 @@ use crate::store::{
 /// If a lease in either branch has ended, neither runs. A write with a lease takes two versions, and its key counts twice towards
 /// MAX_BODY_BYTES, as does that of a write with `keep_ttl`.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
-    params(WriteQuorum, IdempotencyKey, WithDurability, Base64),
+    params(WriteQuorum, IdempotencyKey, RetryAge, WithDurability, Base64),
     responses(
         (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
         CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,

@@ -53,7 +53,7 @@ struct SavedAges {
     ages: AgeReport,
 }
 
-/// Loads the saved ages, then exchanges and saves them while any key expires. Never ends.
+/// Loads the saved ages, then exchanges and saves them while any key or idempotency record expires. Never ends.
 pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expirations, disk: Disk) {
     let directory = cluster.database.directory();
     let (path, cluster_id) = (directory.path().join(FILE), cluster.peers.cluster_id());
@@ -70,7 +70,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expi
     expirations.learn(&Ages::of(&saved, started_at), reader.applied().version, true).await;
     let mut saves = 0;
     loop {
-        if expirations.has_keys() && directory.lost().is_none() {
+        // A member that has joined needs the age of the forgotten records, even if nothing is left to expire.
+        let is_new = || saves <= 2 * SAVES_PER_QUESTION && !expirations.ages().report(started_at).is_empty();
+        let is_due = !expirations.is_empty() || is_new();
+        if is_due && directory.lost().is_none() {
             if saves % SAVES_PER_QUESTION == 0 {
                 ask_all(&cluster, &reader, &expirations).await;
             }

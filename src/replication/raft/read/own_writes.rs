@@ -72,6 +72,7 @@ impl NewestWrites {
                     raise(writes, &op.key, write);
                 }
             }
+            Intent::Increment(increment) => raise(&mut self.by_key, &increment.key, write),
             Intent::RenewSession(id) => raise(&mut self.by_key, &id.key(), write),
             Intent::DeletePrefix { prefix, .. } => raise(&mut self.by_prefix, prefix, write),
             Intent::EndSession(_) => raise(&mut self.by_prefix, "", write),

@@ -28,7 +28,7 @@ const STEPS: usize = (LATE.as_millis() / STEP.as_millis()) as usize;
 /// A moment before a request has arrived, and the version that was applied then.
 #[derive(Clone, Copy)]
 pub(crate) struct Arrival {
-    after: Instant,
+    pub after: Instant,
     applied: Version,
 }
 

@@ -26,7 +26,8 @@ pub(crate) struct Pending {
     pub arrived_at: Instant,
     /// Of an idempotent one.
     pub arrival: Option<Arrival>,
-    /// See [`Arrival::late_since`], at the member that has forwarded it.
+    /// Other attempts of it may have any version above this one: by its age as a retry, or by
+    /// [`Arrival::late_since`] at the member that has forwarded it.
     pub late_since: Option<Version>,
     pub deadline: Instant,
     /// Its client asks who has acknowledged it, and when.
@@ -44,10 +45,10 @@ impl Pending {
         size_bytes(&self.action)
     }
 
-    /// Returns true if the store may have forgotten another attempt, made while this one waited.
+    /// Returns true if the store may have forgotten another attempt, made before or while this one waited.
     pub(crate) fn is_older_than_records(&self, store: &Store) -> bool {
-        self.late_since.is_some_and(|version| version < store.requests_forgotten_through())
-            && self.action.retry().is_some_and(|retry| !store.remembers(retry))
+        let late = self.action.retry().zip(self.late_since);
+        late.is_some_and(|(retry, late_since)| store.may_have_forgotten(retry, late_since))
     }
 
     /// Returns false once its client has left, or has been told that the outcome is unknown.

@@ -15,7 +15,8 @@ fn needed_by(write: &InFlight) -> Option<&'static str> {
     // No wildcard: a new intent needs a feature of its own.
     Some(match **intent {
         Intent::DeletePrefix { .. } | Intent::RequireLeases(..) => "resolution",
-        Intent::KeepTtl(..) => "keep_ttl",
+        Intent::KeepTtl(..) if intent.increment().is_none() => "keep_ttl",
+        Intent::KeepTtl(..) | Intent::Increment(_) => "increment",
         Intent::CompareBytes(..) | Intent::Consul(_) | Intent::RenewSession(_) | Intent::EndSession(_) => {
             "intents"
         }

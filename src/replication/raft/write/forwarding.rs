@@ -111,12 +111,12 @@ fn encode(batch: &[InFlight]) -> Vec<ForwardedAction> {
         let sequence = Some(write.id.sequence).filter(|sequence| expected != Some(*sequence));
         expected = Some(write.id.sequence + 1);
 
-        let Pending { action, quorum, trace, arrival, .. } = &write.pending;
+        let Pending { action, quorum, trace, arrival, late_since, .. } = &write.pending;
         ForwardedAction {
             quorum: *quorum,
             sequence,
             traceparent: trace.clone(),
-            late_since: arrival.and_then(Arrival::late_since),
+            late_since: arrival.and_then(Arrival::late_since).into_iter().chain(*late_since).min(),
             ..ForwardedAction::new(action)
         }
     }))

@@ -66,6 +66,7 @@ use super::network::forwarded::ForwardedBatch;
 use super::network::message::{WriteReply, WriteResult};
 use super::read::own_writes::OwnWrites;
 use super::types::{Outcome, WriteId};
+use crate::replication::expiry::Expirations;
 use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
 use crate::replication::reason::Reason;
 use crate::store::Version;
@@ -90,6 +91,7 @@ pub(super) struct Writes {
     /// The messages with writes that this node has received as the leader.
     attempts: Arc<Mutex<Attempts>>,
     arrival: Arc<Mutex<Arrival>>,
+    expirations: Expirations,
     pub own: Arc<OwnWrites>,
 }
 
@@ -106,6 +108,7 @@ impl Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let arrival = Arrival::track(capacity.reader.clone(), tasks);
         let own = Arc::new(OwnWrites::new(capacity.reader.clone()));
+        let expirations = capacity.reader.expirations.clone();
 
         let shared = cluster.clone();
         tasks.spawn_until_stopped("write batches", async move {
@@ -114,13 +117,23 @@ impl Writes {
                 .run()
                 .await;
         });
-        Writes { cluster, queue, arrival, own, attempts: Arc::new(Mutex::new(Attempts::since(last_term))) }
+        Writes {
+            cluster,
+            queue,
+            arrival,
+            expirations,
+            own,
+            attempts: Arc::new(Mutex::new(Attempts::since(last_term))),
+        }
     }
 
     /// Carries out a change, here or at the leader, and waits for its quorum within `WRITE_TIMEOUT`.
     pub(super) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let deadline = Instant::now() + self.cluster.settings.limits.write_timeout;
-        self.enqueue(request, deadline, None, None).await.map_err(|failed| failed.error)
+        let retry = request.action.retry().filter(|retry| retry.age.is_some());
+        let late_since =
+            retry.and_then(|retry| self.expirations.late_since(retry, self.arrival.lock().after));
+        self.enqueue(request, deadline, None, late_since).await.map_err(|failed| failed.error)
     }
 
     /// Queues a write for the next batch, and waits for its outcome until the deadline.

@@ -16,7 +16,7 @@ use super::batch::{Attempted, Delivered, Failed, InFlight, fail_forwarded, last_
 use super::capacity::{Capacity, Room, bound_records};
 use super::origin::Origin;
 use super::sampling::record_row;
-use crate::replication::outcome::{Unavailable, WriteFailure};
+use crate::replication::outcome::{OLDER_THAN_RECORDS, Unavailable, WriteFailure};
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::types::proposal::Proposal;
@@ -189,9 +189,7 @@ impl Proposer<'_> {
         {
             // This comes before all rejections, which would claim that no other attempt is stored.
             if write.pending.is_older_than_records(&store) {
-                write.reply(Err(Failed::forgotten(
-                    "it has waited for longer than idempotency records are kept, and another attempt may be stored",
-                )));
+                write.reply(Err(Failed::forgotten(OLDER_THAN_RECORDS)));
                 continue;
             }
 

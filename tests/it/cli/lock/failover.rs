@@ -116,12 +116,13 @@ fn a_stale_node_does_not_overtake_a_slow_one() {
     };
     let slow = proxies.rewriting(cluster.nodes[0].addr(), Arc::new(delay));
     let urls = format!("{slow},{}", cluster.nodes[1].url());
-    assert_eq!(run(&["get", "k", "--url", &urls], &[]).1, "100\n");
+    assert_eq!(run(&["get", "k", "--local", "--url", &urls], &[]).1, "100\n");
     cluster.nodes[0].freeze();
     for options in
         [&["--timeout", "1h"][..], &["--timeout", "2s"], &["--timeout", "1h", "--min-version", "1"]]
     {
-        let (_, value, said) = run(&[&["get", "k"][..], options].concat(), &[("QUORATE_URL", urls.as_str())]);
+        let (_, value, said) =
+            run(&[&["get", "k", "--local"][..], options].concat(), &[("QUORATE_URL", urls.as_str())]);
         assert!(value == "45\n" && said.contains(&slow.to_string()), "{options:?}: {value}{said}");
     }
 }
@@ -133,7 +134,7 @@ fn a_read_passes_a_frozen_node_while_writes_are_stopped() {
     cluster.nodes[0].write("", "k", 1);
     cluster.nodes[1].freeze();
     let urls = format!("{},{}", cluster.nodes[1].url(), cluster.nodes[2].url());
-    assert_eq!(run(&["get", "k", "--timeout=1h", "--url", &urls], &[]).1, "1\n");
+    assert_eq!(run(&["get", "k", "--local", "--timeout=1h", "--url", &urls], &[]).1, "1\n");
 }
 
 /// Keeps out a locked increment that began with the value of a node that was cut off.

@@ -1,6 +1,6 @@
 //! Keeps a command's reads away from nodes that lag.
 //!
-//! A node serves a plain read from its own copy. A [`Client`](crate::Client) says with `min_version` which
+//! A node serves a local read from its own copy. A [`Client`](crate::Client) says with `min_version` which
 //! copies will do, but a command has no session. It has the order of its URLs, and the locks that it runs
 //! under.
 
@@ -29,7 +29,7 @@ pub struct Fence {
 /// A small listing that shows a node's version and history, to any token that may read below `prefix`.
 pub(crate) fn position(prefix: &str, min_version: Option<u64>) -> NodeRequest<'static> {
     let query = first_key(prefix).with("keys_only", Some(true)).with("min_version", min_version);
-    NodeRequest::Get { path: "/data", query }
+    NodeRequest::Get { path: "/data", query: query.with("consistency", Some("local")) }
 }
 
 /// What the attempts of one read share.

@@ -7,6 +7,7 @@ mod freshness;
 mod hedges;
 mod nodes;
 mod race;
+mod retry_age;
 mod round;
 
 pub use freshness::Fence;

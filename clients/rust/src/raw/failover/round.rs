@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::retry_age::OpenAttempts;
 use super::{Freshness, Node, Nodes, Race};
 use crate::error::{Cause, Error, Result};
 use crate::raw::{BaseUrl, Effect, Failure, NodeRequest, Response, Transport};
@@ -20,11 +21,12 @@ pub struct Attempts {
     /// The last attempt that may have been applied without a response.
     pub(crate) unknown: Option<Error>,
     pub(crate) deadline: Option<Instant>,
+    open: OpenAttempts,
 }
 
 impl Attempts {
     pub(crate) fn until(deadline: Instant) -> Attempts {
-        Attempts { deadline: Some(deadline), unknown: None }
+        Attempts { deadline: Some(deadline), ..Attempts::default() }
     }
 
     pub(crate) fn note(&mut self, failure: &Error) {
@@ -38,10 +40,11 @@ impl Nodes {
     /// Sends a request to the first node that can do it, and returns that node with its response, whatever that says.
     pub async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, Response)> {
         let mut attempts = Attempts::default();
+        let open = &attempts.open.clone();
         let freshness = &Freshness::new(self, request.local_read());
         let race = Race::new(self, self.in_order(), move |transport: Transport, url: BaseUrl| async move {
             let admission = freshness.admit(&transport, &url).await?;
-            request.clone().at_least(admission.min_version).send(&transport, &url).await
+            open.send(&request.clone().at_least(admission.min_version), transport, &url).await
         });
         self.round(race, request, &mut attempts, false).await
     }
@@ -52,12 +55,10 @@ impl Nodes {
         request: &NodeRequest<'_>,
         attempts: &mut Attempts,
     ) -> Result<(BaseUrl, Response)> {
-        let race =
-            Race::new(
-                self,
-                self.in_order(),
-                |transport, url| async move { request.send(&transport, &url).await },
-            );
+        let open = &attempts.open.clone();
+        let race = Race::new(self, self.in_order(), move |transport, url| async move {
+            open.send(request, transport, &url).await
+        });
         self.round(race, request, attempts, true).await
     }
 

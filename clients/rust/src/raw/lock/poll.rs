@@ -51,7 +51,7 @@ impl Contender {
             value: Option<Value>,
         }
 
-        let query = QueryParams::default().with("key", Some(&self.name));
+        let query = QueryParams::default().with("key", Some(&self.name)).with("consistency", Some("local"));
         let response =
             send(nodes, &NodeRequest::Get { path: "/read", query }, &mut Attempts::default()).await?;
         let Found { value } = response.parse(Effect::Read)?;

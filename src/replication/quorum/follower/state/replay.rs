@@ -111,7 +111,7 @@ impl Follower {
             complete: self.complete.as_ref().map(saved),
             newest_snapshot: self.newest_snapshot,
             installed_snapshot: self.installed_snapshot,
-            ages: self.ages(now).unwrap_or_default(),
+            ages: self.expirations.ages().report(now),
         }
     }
 

@@ -9,14 +9,16 @@ use tokio::time::Instant;
 
 use super::{Admitted, Stored, WriteOptions};
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, OLDER_THAN_RECORDS, Unavailable, WriteFailure, Written};
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::leader::wait::Waited;
 use crate::replication::quorum::leader::{Core, Shared};
 use crate::replication::reason::Reason;
 use crate::store::consul::Report;
-use crate::store::{Companion, Decided, Draft, Entry, GroupLimits, Intent, Transaction, TransactionOutcome};
+use crate::store::{
+    Companion, Decided, Draft, Entry, GroupLimits, Intent, RetryKey, Transaction, TransactionOutcome,
+};
 
 /// A transaction, or what the leader resolves to one.
 pub(super) enum Source {
@@ -25,10 +27,10 @@ pub(super) enum Source {
 }
 
 impl Source {
-    fn is_idempotent(&self) -> bool {
+    fn retry(&self) -> Option<&RetryKey> {
         match self {
-            Source::Transaction(transaction) => transaction.retry.is_some(),
-            Source::Intent(intent) => intent.retry().is_some(),
+            Source::Transaction(transaction) => transaction.retry.as_ref(),
+            Source::Intent(intent) => intent.retry(),
         }
     }
 }
@@ -66,18 +68,26 @@ impl Shared {
 
         let (CarriedOut { outcome, quorum, kind }, report) = {
             let mut core = self.core.lock();
-            let is_idempotent = source.is_idempotent();
-            self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, is_idempotent))?;
-            let resolved;
-            let (transaction, report) = match &source {
-                Source::Transaction(transaction) => (&**transaction, None),
-                Source::Intent(intent) => {
-                    let report;
-                    (resolved, report) = self.resolve(&core, intent)?;
-                    (&resolved, report)
+            let retry = source.retry();
+            self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, retry.is_some()))?;
+            if let Some(retry) = retry
+                && let Some(late_since) = self.expirations.late_since(retry, started)
+                && self.store.may_have_forgotten(retry, late_since)
+            {
+                return Err(WriteFailure::Undecided { message: OLDER_THAN_RECORDS.into() });
+            }
+
+            match &source {
+                Source::Transaction(transaction) => {
+                    (self.carry_out(&mut core, transaction, None, options, started)?, None)
                 }
-            };
-            (self.carry_out(&mut core, transaction, &source, options, started)?, report)
+                Source::Intent(intent) => {
+                    let draft = Draft::new(&self.store, core.version);
+                    let intent = intent.as_of(&draft, &|key| self.expirations.left(key));
+                    let (resolved, report) = self.resolve(&draft, intent)?;
+                    (self.carry_out(&mut core, &resolved, Some(intent), options, started)?, report)
+                }
+            }
         };
 
         let written = match kind {
@@ -118,7 +128,7 @@ impl Shared {
         &self,
         core: &mut Core,
         transaction: &Transaction,
-        source: &Source,
+        resolved_from: Option<&Intent>,
         options: WriteOptions,
         now: Instant,
     ) -> Result<CarriedOut, WriteFailure> {
@@ -139,7 +149,7 @@ impl Shared {
         }
 
         let mut kept: &[_] = &[];
-        if let Source::Intent(intent) = source {
+        if let Some(intent) = resolved_from {
             kept = intent.kept_keys().map_or(kept, |keys| keys.branch(outcome.succeeded));
             // Any earlier write may have decided it, if only by deleting a key with its prefix.
             depends_on = vec![Dependency::Absence(core.version)];
@@ -189,7 +199,7 @@ impl Shared {
 
     fn resolve(
         &self,
-        core: &Core,
+        draft: &Draft<'_>,
         intent: &Intent,
     ) -> Result<(Transaction, Option<Box<Report>>), WriteFailure> {
         let limits = &self.settings.limits;
@@ -197,7 +207,7 @@ impl Shared {
         let keys = (limits.max_tail as usize).saturating_sub(if intent.retry().is_some() { 2 } else { 0 });
         let time_left = &|key: &str| self.expirations.left(key);
         let limits = GroupLimits { keys, time_left, ..group_limits(limits) };
-        intent.resolve(&Draft::new(&self.store, core.version), limits).map_err(WriteFailure::Invalid)
+        intent.resolve(draft, limits).map_err(WriteFailure::Invalid)
     }
 }
 

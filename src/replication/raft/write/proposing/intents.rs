@@ -91,12 +91,16 @@ impl Resolver {
         let dedup = self.dedup.get_or_insert_with(|| capacity.reader.dedup());
         let verdict = dedup.judge(write.id, settled, |_| true);
 
+        let intent = intent.as_of(&admission.room.draft, &|key| capacity.reader.expirations.left(key));
         let (transaction, report) = {
             let time_left = &|key: &str| capacity.reader.expirations.left(key);
             let limits = group_limits(&admission.cluster.settings.limits);
-            intent
-                .resolve(&admission.room.draft, GroupLimits { time_left, ..limits })
-                .map_err(WriteFailure::Invalid)?
+            match intent.resolve(&admission.room.draft, GroupLimits { time_left, ..limits }) {
+                Ok(resolved) => resolved,
+                Err(problem) if verdict == Verdict::New => return Err(WriteFailure::Invalid(problem)),
+                // A repeat gets the outcome of its first copy, whatever has become of its keys.
+                Err(_) => Default::default(),
+            }
         };
 
         // With many keys, the resolution, the rehearsal and the encoding are a step each.
