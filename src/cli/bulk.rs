@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::CliError;
 use super::output::remark;
 use super::remote::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
+use crate::store::Command;
 use crate::wire::Response;
 
 /// A request is retried for this many times `--timeout`, so that it outlasts a node that hangs and an election.
@@ -26,6 +27,8 @@ pub(super) struct Session {
     pub url: BaseUrl,
     /// No write that was acknowledged before the start has a higher one.
     pub version: u64,
+    /// Tells the changes of this command from those of others that begin at the same version.
+    id: u64,
 }
 
 impl Session {
@@ -47,7 +50,16 @@ impl Session {
             _ => client.exchange(deadline, || request.clone()).await.map_err(Error::into_unavailable)?,
         };
         let Done { version } = response.parse(Effect::Read)?;
-        Ok(Session { client, timeout, url, version })
+        Ok(Session { client, timeout, url, version, id: fastrand::u64(..) })
+    }
+
+    /// A new idempotency key, by which the key history knows a change as a step of this command.
+    pub(super) fn step_key(&self) -> String {
+        format!("{}{}", Command { start: self.version, id: self.id }, random_id())
+    }
+
+    pub(super) fn step<'a>(&self, request: NodeRequest<'a>) -> NodeRequest<'a> {
+        request.named(Some(self.step_key()))
     }
 
     /// Sends a request that is safe to repeat until a node has done or rejected it. The response may be an error.
@@ -94,11 +106,6 @@ impl Token {
             remark(&format!("the token may {verb} only keys that begin with one of {:?}", self.prefixes));
         }
     }
-}
-
-/// A change with an `Idempotency-Key` of its own.
-pub(super) fn idempotent(request: NodeRequest<'_>) -> NodeRequest<'_> {
-    request.named(Some(random_id()))
 }
 
 /// The error of a command that has made some of its changes. Exit codes that promise that nothing was stored do not fit any more.

@@ -10,6 +10,8 @@ use super::CliError;
 use super::bulk::Session;
 use super::output::remark;
 use super::remote::{Effect, NodeRequest, QueryParams, parse};
+use super::versions::Versions;
+use crate::wire::Response;
 
 /// Changes that are asked for at a time.
 pub(super) const PAGE_CHANGES: u64 = 5_000;
@@ -68,7 +70,30 @@ pub(super) struct Node {
     node_id: String,
     max_bytes: u64,
     pub now_unix_ms: u64,
-    history_id: Option<String>,
+    pub history_id: Option<String>,
+    #[serde(default)]
+    pub commands: Vec<Steps>,
+}
+
+/// The transactions of one command, such as a large import.
+#[derive(Clone, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Steps {
+    /// The version before its first one.
+    pub start: u64,
+    /// The first and the last version of each that the history has.
+    steps: Vec<(u64, u64)>,
+}
+
+impl Steps {
+    pub(super) fn each(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u64>> {
+        self.steps.iter().map(|(first, last)| *first..=*last)
+    }
+
+    pub(super) fn versions(&self) -> Versions {
+        let mut versions = Versions::default();
+        self.each().for_each(|step| versions.add(step));
+        versions
+    }
 }
 
 impl Page {
@@ -88,10 +113,13 @@ impl Page {
             .with("before", previous.and_then(|page| page.history.next))
             .with("history_id", previous.and_then(|page| page.node.history_id.as_ref()));
 
-        let response = session.send(&NodeRequest::Get { path: "/history", query }).await?;
+        Page::of(&session.send(&NodeRequest::Get { path: "/history", query }).await?)
+    }
+
+    pub(super) fn of(response: &Response) -> Result<Page, CliError> {
         Ok(Page {
-            history: parse(&response, Effect::Read)?,
-            node: parse(&response, Effect::Read)?,
+            history: parse(response, Effect::Read)?,
+            node: parse(response, Effect::Read)?,
             json: String::from_utf8_lossy(&response.body).into_owned(),
         })
     }

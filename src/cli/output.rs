@@ -142,7 +142,8 @@ pub(super) fn shown_json(json: &str) -> String {
 /// A word for a shell to read, in the quotes of bash and zsh if it needs any.
 pub(super) fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:,@%+=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
+    // zsh takes `=ls` for the path of that program.
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word.to_owned();
     }
     if !word.chars().any(is_unsafe) {

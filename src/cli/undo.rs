@@ -1,27 +1,48 @@
 //! The line in which a destructive command says how to undo it.
 
-use super::bulk::share_prefix;
-use super::output::{is_stderr_in_use, list, shell_word};
-use super::remote::Target;
-use super::versions::{Versions, shown_range};
+use std::time::Duration;
 
-/// A list with more ranges is too long to paste.
-const RANGES_MAX: usize = 32;
+use quorate_client::raw::Attempts;
+use tokio::time::timeout;
+
+use super::key_history::Page;
+use super::output::{is_stderr_in_use, list, shell_word};
+use super::remote::{NodeRequest, QueryParams, Target};
+use super::versions::Versions;
+
+/// The time for the look at the key history. The line is worth printing without it.
+pub(super) const LOOK_MAX: Duration = Duration::from_secs(1);
 
 /// What a command has changed so far.
 #[derive(Default)]
 pub(super) struct Undo {
     pub versions: Versions,
-    /// The options that lead to the same cluster. On another one, the same versions are other changes.
-    connection: String,
-    /// The command's `--prefix`, or else what the changed keys begin with.
-    prefix: Option<String>,
+    /// The history that they belong to, once that is known.
+    pub history_id: Option<String>,
+    target: Option<Target>,
+    /// Why the key history cannot undo them.
+    obstacle: Option<String>,
+}
+
+/// The command that undoes `versions`. On another cluster, or after a loss of data, those are other changes.
+pub(super) fn command_line(versions: &Versions, history_id: Option<&str>, target: &Target) -> String {
+    let history = history_id.map(|id| format!(" --history-id {}", shell_word(id))).unwrap_or_default();
+    format!("quorate revert --change {versions}{history} {}", target.as_options())
+}
+
+/// Asks where the key history begins, without a word.
+pub(super) async fn look(target: &Target) -> Option<Page> {
+    let request =
+        NodeRequest::Get { path: "/history", query: QueryParams::default().with("before", Some(1)) };
+    let nodes = target.nodes().ok()?.quiet(true);
+    let (_, response) =
+        timeout(LOOK_MAX, nodes.send_to_leader(&request, &mut Attempts::default())).await.ok()?.ok()?;
+    Page::of(&response).ok()
 }
 
 impl Undo {
-    pub(super) fn new(target: &Target, prefix: Option<&str>) -> Undo {
-        let prefix = prefix.filter(|prefix| !prefix.is_empty()).map(str::to_owned);
-        Undo { versions: Versions::default(), connection: target.as_options(), prefix }
+    pub(super) fn new(target: &Target) -> Undo {
+        Undo { target: Some(target.clone()), ..Undo::default() }
     }
 
     /// Adds an idempotent transaction that has changed `count` keys, the last one as version `last`.
@@ -38,46 +59,40 @@ impl Undo {
         }
     }
 
-    /// Widens the prefix to a changed key.
-    pub(super) fn cover(&mut self, key: &str) {
-        share_prefix(&mut self.prefix, key);
+    /// The cluster, if anything has changed there.
+    pub(super) fn changed_target(&self) -> Option<Target> {
+        self.versions.span().and(self.target.clone())
     }
 
-    /// The field `versions` of `--json`, which is never shortened.
+    /// Takes the result of a [`look`].
+    pub(super) fn note(&mut self, page: &Page) {
+        self.history_id = self.history_id.take().or_else(|| page.node.history_id.clone());
+        if self.versions.span().is_some_and(|span| page.history.first > *span.start()) {
+            self.obstacle = Some(page.beginning());
+        }
+    }
+
+    /// The field `versions` of `--json`.
     pub(super) fn json(&self) -> serde_json::Value {
         self.versions.span().map(|_| self.versions.to_string()).into()
     }
 
     /// Prints the line, unless that would end the silence of a job that has succeeded.
     pub(super) fn print(&self, has_succeeded: bool, has_unconfirmed: bool) {
+        let Some(target) = &self.target else { return };
         if has_succeeded && !has_unconfirmed && !is_stderr_in_use() {
             return;
         }
 
+        let line = self.versions.span().map(|_| match &self.obstacle {
+            None => format!("to undo: {}", command_line(&self.versions, self.history_id.as_deref(), target)),
+            Some(obstacle) => format!("only a backup can undo this: {obstacle}"),
+        });
         let unconfirmed = format!(
             "changes with an unknown outcome have no version here: look for them with `quorate history {}`",
-            self.connection
+            target.as_options()
         );
-        list(self.lines().into_iter().chain(has_unconfirmed.then_some(unconfirmed)));
-    }
-
-    fn lines(&self) -> Vec<String> {
-        let Some(span) = self.versions.span() else { return Vec::new() };
-        let command =
-            |changes: &str| format!("to undo: quorate revert --change {changes} {}", self.connection);
-        if self.versions.range_count() <= RANGES_MAX {
-            return vec![command(&self.versions.to_string())];
-        }
-
-        let mut changes = shown_range(&span);
-        let mut others = "any key".to_owned();
-        if let Some(prefix) = self.prefix.as_ref().filter(|prefix| !prefix.is_empty()) {
-            changes += &format!(" --prefix {}", shell_word(prefix));
-            others = format!("keys below {prefix:?}");
-        }
-        let caveat =
-            format!("that also undoes other clients' changes of {others} in that range: try --dry-run");
-        vec![command(&changes), caveat]
+        list(line.into_iter().chain(has_unconfirmed.then_some(unconfirmed)));
     }
 }
 
@@ -86,19 +101,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_becomes_one_range_below_the_prefix_and_says_what_else_it_covers() {
-        let mut undo = Undo { connection: "--url u".into(), ..Undo::default() };
+    fn steps_are_joined_across_their_records_and_never_across_other_writes() {
+        let mut undo = Undo::default();
         undo.add_idempotent(9, 0);
-        assert!(undo.lines().is_empty() && undo.json().is_null());
+        assert!(undo.json().is_null());
 
         [(6, 2), (3, 2), (8, 1)].into_iter().for_each(|(last, count)| undo.add_idempotent(last, count));
-        assert_eq!(undo.lines(), ["to undo: quorate revert --change 1-6,8 --url u"]);
+        assert_eq!(undo.json(), "1-6,8");
 
         (1..=40).for_each(|step| undo.add(step * 10, 1));
-        ["a b/1", "a b/2"].into_iter().for_each(|key| undo.cover(key));
-        let lines = undo.lines();
-        assert_eq!(lines[0], "to undo: quorate revert --change 1-400 --prefix 'a b/' --url u");
-        assert!(lines[1].contains(r#"other clients' changes of keys below "a b/""#), "{lines:?}");
-        assert!(undo.json().as_str().unwrap().starts_with("1-6,8,10,20,"));
+        assert_eq!(undo.versions.to_string().split(',').count(), 42);
     }
 }

@@ -29,10 +29,6 @@ impl Versions {
     pub(super) fn span(&self) -> Option<RangeInclusive<u64>> {
         Some(*self.0.first()?.start()..=*self.0.last()?.end())
     }
-
-    pub(super) fn range_count(&self) -> usize {
-        self.0.len()
-    }
 }
 
 impl FromStr for Versions {

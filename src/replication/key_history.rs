@@ -4,6 +4,7 @@
 //! the leader alone. That leader records a change before its quorum holds it, so a reader gets a view that ends
 //! where changes may still vanish.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,9 @@ use parking_lot::Mutex;
 use super::Replication;
 use super::outcome::ReadError;
 use crate::observe::REPEATED;
-use crate::store::{Entry, Group, KeyChange, Replacement, Store, UndoLog, Version};
+use crate::store::{
+    Command, Companion, Entry, Group, KeyChange, Replacement, Store, UndoLog, Version, command_of,
+};
 use crate::timer::unix_ms;
 
 /// Changes that a reader looks through in one go. Writes wait meanwhile.
@@ -70,6 +73,13 @@ impl KeyHistory {
         true
     }
 
+    /// Records the idempotency key of the write that has just been applied as `version`.
+    pub(crate) fn note_request(&self, companion: &Companion, version: Version) {
+        if let Some(command) = command_of(companion.key()) {
+            self.log.lock().note_request(command, version);
+        }
+    }
+
     /// A view of the changes up to `through`, which must be final, and end a group.
     pub(crate) fn view(&self, through: Version) -> HistoryView {
         HistoryView { history: self.clone(), after: 0, through }
@@ -106,6 +116,15 @@ impl HistoryView {
     /// The same view without the changes up to `after`, as if they had been dropped.
     pub(crate) fn above(self, after: Version) -> HistoryView {
         HistoryView { after, ..self }
+    }
+
+    /// The commands that these changes belong to, each with the steps that this view has.
+    pub(crate) fn commands(&self, changes: &[KeyChange]) -> BTreeMap<Command, Vec<Group>> {
+        let mut commands = self.history.log.lock().commands(changes.iter().map(|change| change.group));
+        for steps in commands.values_mut() {
+            steps.retain(|step| step.last > self.after && step.last <= self.through);
+        }
+        commands
     }
 
     /// Looks through some of the changes `below` a version, and returns those whose keys it `selects`.

@@ -9,12 +9,15 @@
 //! Heartbeats must not flush it. So it leaves out a write that changes neither value nor TTL, a node's own
 //! records, and the values of keys that a lease or a session holds, which nobody may revive anyway.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::consul::{Item, named_holder};
 use super::footprint::{key_heap_bytes, text_bytes};
 use super::reserved::{RecordKind, is_internal_name, record_of};
-use super::{BlockQueue, Change, DeleteReason, Entry, Group, Key, Ttl, Value, Version, Versioned};
+use super::{
+    BlockQueue, Change, Command, DeleteReason, Entry, Group, Key, RETRY_PREFIX, Ttl, Value, Version,
+    Versioned,
+};
 
 /// A change's slot, with its share of the spare slots and of the list of blocks.
 const SLOT_BYTES: usize = size_of::<KeyChange>() + 8;
@@ -96,12 +99,29 @@ pub(crate) struct UndoLog {
     bytes_max: usize,
     /// The versions of the keys whose ties the present group has replaced: a tie goes before its key does.
     untied: BTreeSet<Version>,
+    /// The groups that are steps of a command and have a change here, oldest first.
+    steps: VecDeque<(Group, Command)>,
+    /// The step whose idempotency record has come last. That goes before its changes.
+    announced: Option<(Group, Command)>,
+}
+
+/// The command that the key of an idempotency record names.
+pub(crate) fn command_of(key: &str) -> Option<Command> {
+    Command::of_name(key.strip_prefix(RETRY_PREFIX)?)
 }
 
 impl UndoLog {
     /// A log of the changes above `floor`.
     pub(crate) fn new(floor: Version, bytes_max: usize) -> UndoLog {
-        UndoLog { changes: BlockQueue::new(), floor, bytes: 0, bytes_max, untied: BTreeSet::new() }
+        UndoLog {
+            changes: BlockQueue::new(),
+            floor,
+            bytes: 0,
+            bytes_max,
+            untied: BTreeSet::new(),
+            steps: VecDeque::new(),
+            announced: None,
+        }
     }
 
     /// Adds a change, unless it is one to leave out. Entries must come in the order of their versions.
@@ -120,6 +140,7 @@ impl UndoLog {
             self.untied.clear();
         }
         if is_internal_name(&entry.key) {
+            self.announced = command_of(&entry.key).map(|command| (group, command)).or(self.announced);
             let is_tie = record_of(entry) == Some(RecordKind::Tie);
             let tie = replaced.filter(|old| is_tie && !old.change.is_delete());
             self.untied.extend(tie.map(|tie| tie.version + 1));
@@ -148,6 +169,7 @@ impl UndoLog {
         };
         self.bytes += change.size_bytes();
         self.changes.push_back(change);
+        self.steps.extend(self.announced.take().filter(|(step, _)| *step == group));
 
         while self.bytes > self.bytes_max {
             self.drop_oldest();
@@ -160,7 +182,32 @@ impl UndoLog {
         while let Some(change) = self.changes.pop_front_if(|change| change.group == group) {
             self.bytes -= change.size_bytes();
         }
+        self.steps.pop_front_if(|(step, _)| *step == group);
         self.floor = group.last;
+    }
+
+    /// Records the idempotency key of the write of one key that was just applied, which has no entry of its own.
+    pub(crate) fn note_request(&mut self, command: Command, version: Version) {
+        let newest = self.below(Version::MAX).next().filter(|newest| newest.version == version);
+        let step = newest.map(|newest| (newest.group, command));
+        self.steps.extend(step);
+    }
+
+    /// The commands that one of these groups is a step of, each with all of its steps that are kept.
+    pub(crate) fn commands(&self, groups: impl Iterator<Item = Group>) -> BTreeMap<Command, Vec<Group>> {
+        let place = |group: Group| self.steps.binary_search_by_key(&group.first, |(step, _)| step.first).ok();
+        let mut commands =
+            BTreeMap::from_iter(groups.filter_map(place).map(|at| (self.steps[at].1, Vec::new())));
+        if commands.is_empty() {
+            return commands;
+        }
+
+        for (step, command) in &self.steps {
+            if let Some(steps) = commands.get_mut(command) {
+                steps.push(*step);
+            }
+        }
+        commands
     }
 
     /// The changes below this version, newest first.

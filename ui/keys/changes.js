@@ -8,6 +8,7 @@ import { readChanges } from "./store.js";
 import { showUndo } from "./undo.js";
 
 /** @typedef {import("./store.js").Change} Change */
+/** @typedef {import("./store.js").Changes} Changes */
 /** @typedef {{key: string, prefix: string}} Scope */
 
 const ROWS = 10;
@@ -24,8 +25,11 @@ const dateAndTime = new Intl.DateTimeFormat("en-GB", {
 /** @type {Scope} The open key, or else the directory. */
 let scope = { key: "", prefix: "" };
 
-/** @type {(change: Change) => HTMLElement} */
-function makeRow(change) {
+/** @type {string | undefined} The history of the rows. In another one, their versions are other changes. */
+let historyId;
+
+/** @type {(change: Change, page: Changes) => HTMLElement} */
+function makeRow(change, page) {
   const { version, key } = change;
   const name = (key.startsWith(scope.prefix) && key.slice(scope.prefix.length)) || key;
   const [old, now] = compare(change, false);
@@ -42,7 +46,7 @@ function makeRow(change) {
 
   row.onclick = () => {
     for (const each of $("change-rows").children) set(each, { "aria-current": each === row && "true" });
-    showUndo(change);
+    showUndo({ change, historyId: page.historyId, first: page.first });
   };
   return row;
 }
@@ -58,7 +62,7 @@ function fillRow(row, change) {
   say(row.cells[4], timeOf(change));
 }
 
-/** @type {(page: import("./store.js").Changes) => string} */
+/** @type {(page: Changes) => string} */
 function noteOn({ error, changes, first, isOff, next }) {
   if (error) return `The key history cannot be read: ${error}`;
   if (isOff) return "The key history is turned off: KEY_HISTORY_BYTES is 0.";
@@ -73,7 +77,11 @@ const refresh = poll(
     const page = await readChanges(asked.key ? { key: asked.key } : { prefix: asked.prefix }, ROWS);
     if (asked !== scope) return;
 
-    keepRows($("change-rows"), page.changes, ({ version }) => version, makeRow, fillRow);
+    if (page.historyId !== historyId) $("change-rows").replaceChildren();
+    historyId = page.historyId;
+
+    const make = (change) => makeRow(change, page);
+    keepRows($("change-rows"), page.changes, ({ version }) => version, make, fillRow);
     say($("changes-note"), noteOn(page));
   },
   (tookMs) => Math.max(latest.status ? 1000 : 100, 4 * tookMs),

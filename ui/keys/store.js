@@ -13,11 +13,18 @@ import { counted } from "../core/numbers.js";
  */
 /** @typedef {Copy & {ttlMs?: number, isHeld?: boolean}} State A key before or after a change. */
 /**
+ * A command such as an import: the version before it, and the first and last version of each of its known steps.
+ * @typedef {{start: number, steps: [number, number][]}} Command
+ */
+/**
  * `transaction` has its first and last version, which may be those of a node's own records.
  * @typedef {{version: number, key: string, before?: State, after?: State, reason?: string,
- *   transaction: [number, number], appliedUnixMs?: number, ageMs?: number}} Change
+ *   transaction: [number, number], command?: Command, appliedUnixMs?: number, ageMs?: number}} Change
  */
-/** @typedef {{changes: Change[], first?: number, next?: number, isOff?: boolean, error?: string}} Changes */
+/**
+ * @typedef {{changes: Change[], first?: number, next?: number, historyId?: string, isOff?: boolean,
+ *   error?: string}} Changes
+ */
 
 const PAGE_ITEMS = 20;
 /** A search, or a look for leases, ends after this many keys. */
@@ -151,9 +158,10 @@ export async function readChanges(filter, limit) {
     const fields = rawFields(change);
     const [before, after] = ["before", "after"].map((name) => stateOf(fields.get(name)));
     const ageMs = appliedUnixMs && json.now_unix_ms - appliedUnixMs;
-    return { version, key, before, after, reason, transaction, appliedUnixMs, ageMs };
+    const command = json.commands?.find(({ steps }) => steps.some(([from, to]) => from <= version && version <= to));
+    return { version, key, before, after, reason, transaction, command, appliedUnixMs, ageMs };
   });
-  return { changes, first: json.first, next: json.next, isOff: json.max_bytes === 0 };
+  return { changes, first: json.first, next: json.next, historyId: json.history_id, isOff: json.max_bytes === 0 };
 }
 
 /**

@@ -10,12 +10,15 @@ import { isLockValue } from "./lock.js";
 import { readChanges, readCopy } from "./store.js";
 
 /** @typedef {import("./store.js").Change} Change */
+/** @typedef {import("./store.js").Changes} Changes */
+/** @typedef {import("./store.js").Command} Command */
 /** @typedef {import("./store.js").State} State */
+/** @typedef {{change: Change, historyId?: string, first: number}} Choice A row, its history, and where that began. */
 
 /** The keys of a transaction that are named. */
 const NAMED_MAX = 5;
 
-/** @type {Change | undefined} It stays when newer changes push its row out. */
+/** @type {Choice | undefined} It stays when newer changes push its row out. */
 let chosen;
 
 /** @type {(text: string) => string} */
@@ -28,11 +31,51 @@ const isSame = (a, b) => a?.value === b?.value && a?.ttlMs === b?.ttlMs && a?.is
 const hasHolder = (state) => Boolean(state?.isHeld || (state?.ttlMs && isLockValue(JSON.parse(state.value))));
 
 /**
- * What else there is to know about a change. If one save can undo it, `version` is that of its key now.
- * @type {(change: Change) => Promise<{note?: string, version?: number}>}
+ * The versions of some steps, as `--change` takes them. Adjacent ones are joined.
+ * @type {(steps: Command["steps"]) => string}
  */
-async function examine({ version, key, before, after, reason, transaction: [first, last] }) {
-  const page = await readChanges({ before: last + 1 }, Math.min(last - first + 1, NAMED_MAX));
+function versionsOf(steps) {
+  const ranges = [];
+  for (const [first, last] of steps) {
+    const previous = ranges.at(-1);
+    if (previous?.last === first - 1) previous.last = last;
+    else ranges.push({ first, last });
+  }
+  return ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(",");
+}
+
+/**
+ * Shows the line that undoes the chosen change with all steps of its `command`, if a key history that begins at
+ * version `first` has them.
+ * @type {(command: Command | undefined, first: number) => void}
+ */
+function showLine(command, first) {
+  const isCut = command !== undefined && first > command.start + 1;
+  $("undo-line").hidden = isCut;
+  $("undo-cut").hidden = !isCut;
+  if (isCut) {
+    say($("undo-start"), count(command.start));
+    say($("undo-first"), count(first));
+    return;
+  }
+
+  // On another cluster, the same version is another change. A proxy may serve the node below a path prefix.
+  const url = location.origin + location.pathname.replace(/\/[^/]*$/, "");
+  const versions = command ? versionsOf(command.steps) : chosen.change.version;
+  const history = chosen.historyId ? ` --history-id ${shellWord(chosen.historyId)}` : "";
+  say($("revert"), `quorate revert --change ${versions}${history} --url ${shellWord(url)}`);
+
+  const steps = command?.steps.length ?? 1;
+  const extent = steps > 1 ? `one command of ${count(steps)} steps` : "the whole transaction of that version";
+  say($("undo-extent"), extent);
+}
+
+/**
+ * What else there is to know about a change. If one save can undo it, `version` is that of its key now.
+ * `page` has the newest changes of its transaction.
+ * @type {(change: Change, page: Changes) => Promise<{note?: string, version?: number}>}
+ */
+async function examine({ version, key, before, after, reason, transaction: [first] }, page) {
   if (page.error) return {};
   if (page.first > version) return { note: "The key history no longer has this change." };
 
@@ -59,9 +102,19 @@ async function examine({ version, key, before, after, reason, transaction: [firs
 const refresh = poll(
   async () => {
     if (!isShown("keys") || !chosen) return;
-    const change = chosen;
-    const { note = "", version } = await examine(change);
-    if (change !== chosen) return;
+    const choice = chosen;
+    const { change } = choice;
+    const [first, last] = change.transaction;
+    const page = await readChanges({ before: last + 1 }, Math.min(last - first + 1, NAMED_MAX));
+    if (choice !== chosen) return;
+
+    // Since the row was listed, its command may have made more steps, and the history may have dropped some.
+    if (!page.error && page.historyId === choice.historyId) {
+      showLine(page.changes.find((each) => each.version >= first)?.command ?? change.command, page.first);
+    }
+
+    const { note = "", version } = await examine(change, page);
+    if (choice !== chosen) return;
 
     say($("undo-note"), note);
     $("undo-edit").hidden = version === undefined;
@@ -70,15 +123,14 @@ const refresh = poll(
   (tookMs) => Math.max(1000, 4 * tookMs),
 );
 
-/** @type {(change?: Change) => void} */
-export function showUndo(change) {
-  chosen = change;
-  $("undo").hidden = !change;
-  if (!change) return;
+/** @type {(choice?: Choice) => void} */
+export function showUndo(choice) {
+  chosen = choice;
+  $("undo").hidden = !choice;
+  if (!choice) return;
 
-  // On another cluster, the same version is another change. A proxy may serve the node below a path prefix.
-  const url = location.origin + location.pathname.replace(/\/[^/]*$/, "");
-  say($("revert"), `quorate revert --change ${change.version} --url ${shellWord(url)}`);
+  const { change, first } = choice;
+  showLine(change.command, first);
   say($("undo-key"), change.key);
   say($("undo-version"), `version ${count(change.version)}`);
   say($("undo-note"), "");

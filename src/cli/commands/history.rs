@@ -1,5 +1,6 @@
 //! `quorate history`: the newest changes of some keys, with the values that they replaced.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
@@ -39,12 +40,14 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<(), CliError> {
     let session = Session::open(&args.target).await?;
 
     let mut changes = Vec::new();
+    let mut commands = BTreeSet::new();
     let mut page = Page::read(&session, &selection, None, args.limit).await?;
     loop {
         if args.target.json {
             print(&(shown_json(&page.json) + "\n"))?;
         }
         changes.append(&mut page.history.changes);
+        commands.extend(page.node.commands.drain(..));
 
         let left = args.limit.saturating_sub(changes.len() as u64);
         if left == 0 || page.history.next.is_none() {
@@ -58,6 +61,10 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<(), CliError> {
 
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(page.node.now_unix_ms);
     print(&listing(&changes, now, args.diff))?;
+    for command in commands.iter().rev().filter(|command| command.each().len() > 1) {
+        let (count, versions) = (command.each().len(), command.versions());
+        remark(&format!("the versions {versions} are one command, in {count} steps"));
+    }
     if page.history.next.is_some() {
         if let Some(versions) = changes.last().and_then(|change| change.transaction.as_ref()) {
             // Only a remark depends on it.

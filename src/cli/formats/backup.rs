@@ -11,11 +11,13 @@ use crate::store::{Change, Entry, Ties, is_shown};
 pub(super) fn read(mut input: impl Read, sink: &mut Sink<'_>) -> Result<(), String> {
     let mut copy = Scratch::new().map_err(|error| error.to_string())?;
     io::copy(&mut input, &mut copy).map_err(|error| error.to_string())?;
+    let bound = sink.bound.clone();
     let each_entry = |take: &mut dyn FnMut(Entry) -> Result<(), String>| {
         copy.file().rewind().map_err(|error| error.to_string())?;
-        let mut reader =
-            BackupReader::open(BufReader::new(copy.file())).map_err(|error| error.to_string())?;
+        let mut reader = BackupReader::open(BufReader::new(bound.apply(copy.file())))
+            .map_err(|error| error.to_string())?;
         while let Some(entry) = reader.next_entry().map_err(|error| error.to_string())? {
+            bound.end_record();
             take(entry)?;
         }
         Ok::<_, String>(reader.head().created_unix_ms)

@@ -7,6 +7,7 @@
 //! Only what is unmistakable is rejected or left out. A guess adds to the [`Notes`].
 
 mod backup;
+mod bounded;
 mod detect;
 mod env;
 mod foreign;
@@ -29,6 +30,7 @@ use serde_json::value::RawValue;
 
 use crate::input;
 use crate::store::{Ttl, is_internal_name};
+use bounded::RecordBound;
 pub(super) use lines::{ExportWriter, Extent};
 pub(super) use notes::Notes;
 use values::is_lock;
@@ -78,10 +80,17 @@ pub(super) struct Sink<'a> {
     /// The input has every TTL, and every value as it was stored.
     is_exact: bool,
     notes: Notes,
+    bound: RecordBound,
 }
 
-impl Sink<'_> {
+impl<'a> Sink<'a> {
+    /// For input that is bounded in another way.
+    fn new(take: &'a mut dyn FnMut(Record) -> Result<(), String>, is_exact: bool) -> Sink<'a> {
+        Sink { take, is_exact, notes: Notes::default(), bound: RecordBound::new(usize::MAX) }
+    }
+
     fn push(&mut self, record: Record) -> Result<(), String> {
+        self.bound.end_record();
         let json = record.value.get();
         let envelope = if self.is_exact { None } else { values::respelled_envelope(json) };
         if has_session(envelope.as_deref().unwrap_or(json)) || (record.ttl.is_some() && is_lock(json)) {
@@ -103,7 +112,7 @@ impl Sink<'_> {
     /// For a key of a quorate cluster, which may be one that no client can write.
     fn push_own(&mut self, record: Record) -> Result<(), String> {
         if is_internal_name(&record.key) {
-            self.notes.leave_out("the name is reserved", &record.key);
+            self.leave_out("the name is reserved", &record.key);
             return Ok(());
         }
         self.push(record)
@@ -111,11 +120,16 @@ impl Sink<'_> {
 
     /// Without its lease, the lock or the registration of a dead program would stay for ever.
     fn skip_leased(&mut self, key: &str) {
-        self.notes.leave_out("a lease cannot be copied", key);
+        self.leave_out("a lease cannot be copied", key);
     }
 
     fn skip_lock(&mut self, key: &str) {
-        self.notes.leave_out("a lock cannot be copied", key);
+        self.leave_out("a lock cannot be copied", key);
+    }
+
+    fn leave_out(&mut self, why: &str, key: &str) {
+        self.bound.end_record();
+        self.notes.leave_out(why, key);
     }
 
     fn note(&mut self, what: &str, key: &str) {
@@ -128,7 +142,7 @@ pub(super) fn read_listing(
     input: impl Read,
     take: &mut dyn FnMut(Record) -> Result<(), String>,
 ) -> Result<Notes, String> {
-    let mut sink = Sink { take, is_exact: true, notes: Notes::default() };
+    let mut sink = Sink::new(take, true);
     json::read_listing(BufReader::new(input), &mut sink).map(|()| sink.notes)
 }
 
@@ -138,6 +152,7 @@ pub(super) fn read(
     input: impl Read,
     format: Option<Format>,
     name: &str,
+    record_bytes_max: usize,
     take: &mut dyn FnMut(Record) -> Result<(), String>,
 ) -> Result<(Format, Notes), String> {
     let (head, rest) = decoded(input).map_err(|error| error.to_string())?;
@@ -148,14 +163,17 @@ pub(super) fn read(
     let (is_chosen, mut notes) = (format.is_some(), Notes::default());
     let format = format.map_or_else(|| detect::format_of(&head, name, &mut notes.of_file), Ok)?;
     let (whole, mut remarks) = (head.as_slice().chain(rest), 0);
+    let bound = RecordBound::new(record_bytes_max);
     let input: Box<dyn Read> = match format {
+        // It is copied to a file first.
+        Format::Backup => Box::new(whole),
         Format::Export | Format::Jsonl if terminal::has_export(&head) => {
-            Box::new(terminal::WithoutRemarks::new(BufReader::new(whole), &mut remarks))
+            Box::new(terminal::WithoutRemarks::new(BufReader::new(bound.apply(whole)), &mut remarks))
         }
-        _ => Box::new(whole),
+        _ => Box::new(bound.apply(whole)),
     };
     let (input, is_exact) = (BufReader::new(input), matches!(format, Format::Export | Format::Backup));
-    let mut sink = Sink { take, is_exact, notes };
+    let mut sink = Sink { take, is_exact, notes, bound };
     match format {
         Format::Export => lines::read_export(input, &mut sink),
         Format::Backup => backup::read(input, &mut sink),

@@ -13,6 +13,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::de::IoRead;
 use serde_json::value::RawValue;
 
+/// Fields of one record. Each takes many times its bytes in memory.
+const FIELDS_MAX: usize = 10_000;
+
 pub(super) type Parser<R> = serde_json::Deserializer<IoRead<R>>;
 
 /// Calls `read` for each JSON text of the input, until only white space is left.
@@ -35,9 +38,19 @@ pub(super) fn each_text<R: Read>(
 fn describe(error: &serde_json::Error) -> String {
     match error {
         _ if error.is_eof() => format!("it is cut off: {error}"),
-        _ if error.is_syntax() => format!("it is not strict JSON in UTF-8, without comments or NaN: {error}"),
+        _ if error.is_syntax() => {
+            let advice = if lacks_quoted_name(error) { ". For YAML, add --tree --format yaml" } else { "" };
+            format!(
+                "it is not strict JSON in UTF-8, without comments, trailing commas or NaN: {error}{advice}"
+            )
+        }
         _ => error.to_string(),
     }
+}
+
+/// Returns true if an object has something else where a name belongs. `serde_json` has no code for that.
+pub(super) fn lacks_quoted_name(error: &serde_json::Error) -> bool {
+    error.to_string().starts_with("key must be a string")
 }
 
 /// The bytes of a JSON string in padded base64, at the start of `json`.
@@ -87,6 +100,9 @@ impl<'de> Visitor<'de> for Objects<'_> {
             name.make_ascii_lowercase();
             if fields.contains_key(&name) {
                 return Err(de::Error::custom(format!("the object has {name:?} twice")));
+            }
+            if fields.len() == FIELDS_MAX {
+                return Err(de::Error::custom(format!("the object has more than {FIELDS_MAX} fields")));
             }
             fields.insert(name, value);
         }

@@ -12,7 +12,7 @@ const BACKUP: &str = include_str!("../../../tests/fixtures/released/238556a/raft
 /// The format, a line for each record, and the notes.
 fn parsed(input: &[u8], format: Option<Format>) -> Result<(Format, Vec<String>, Vec<String>), String> {
     let mut lines = Vec::new();
-    let (format, notes) = read(input, format, "", &mut |Record { key, value, ttl }| {
+    let (format, notes) = read(input, format, "", usize::MAX, &mut |Record { key, value, ttl }| {
         let ttl = ttl.map(|ttl| format!(" {}ms", ttl.duration().as_millis()));
         lines.push(format!("{key}={value}{}", ttl.unwrap_or_default()));
         Ok(())
@@ -53,8 +53,10 @@ fn an_export_of_format_1_is_read_and_written_as_it_is() {
     check(&EXPORT.repeat(2), Format::Export, &records.repeat(2));
     let mut output = Vec::new();
     let mut writer = ExportWriter::begin(&mut output, &Extent::default()).unwrap();
-    read(EXPORT.as_bytes(), None, "", &mut |record| writer.write(&record).map_err(|error| error.to_string()))
-        .unwrap();
+    read(EXPORT.as_bytes(), None, "", usize::MAX, &mut |record| {
+        writer.write(&record).map_err(|error| error.to_string())
+    })
+    .unwrap();
     writer.finish().unwrap();
     assert_eq!(String::from_utf8(output).unwrap(), EXPORT);
 }
@@ -179,13 +181,13 @@ fn the_values_of_an_env_file_stay_strings_with_a_note_where_parsers_differ() {
     assert!(notes.concat().contains("several lines need quotes"), "{notes:?}");
     check("A='C:\\'\nB=\"x\n5'\n\"", Format::Env, &[r#"A="C:\\""#, r#"B="x\n5'\n""#]);
     for (name, warnings) in [("a.properties", 1), ("a.TOML.gz", 1), ("a.yaml", 1), ("a.toml/.env", 0)] {
-        let (_, notes) = read(&b"a = 1"[..], None, name, &mut |_| Ok(())).unwrap();
+        let (_, notes) = read(&b"a = 1"[..], None, name, usize::MAX, &mut |_| Ok(())).unwrap();
         assert_eq!(notes.of_file.len(), warnings, "{name}");
     }
     assert!(parsed(b"Unauthorized\n", Some(Format::Env)).unwrap_err().contains("no line has"));
     let notes = check("A: x=y # c\nB: 'b'\nC=c", Format::Env, &[r#"A="x=y""#, r#"B="b""#, r#"C="c""#]);
     assert!(notes[0].contains(r#""A", "B": NAME: VALUE"#), "{notes:?}");
-    assert_eq!(read(&b"A: 1"[..], None, "app/.env", &mut |_| Ok(())).unwrap().0, Format::Env);
+    assert_eq!(read(&b"A: 1"[..], None, "app/.env", usize::MAX, &mut |_| Ok(())).unwrap().0, Format::Env);
 }
 
 #[test]
@@ -280,7 +282,7 @@ fn a_lock_is_left_out_but_other_data_with_a_holder_is_not() {
         &[r#"a={"holder":"h","id":"7"}"#],
     );
     let leased = r#"{"key":"a","value":1,"version":1,"leased":true}"#.repeat(30);
-    let (_, notes) = read(leased.as_bytes(), None, "", &mut |_| Ok(())).unwrap();
+    let (_, notes) = read(leased.as_bytes(), None, "", usize::MAX, &mut |_| Ok(())).unwrap();
     assert_eq!((notes.left_out, String::from_iter(notes.lines()).matches("\"a\"").count()), (30, 30));
 }
 

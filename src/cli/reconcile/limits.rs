@@ -23,6 +23,9 @@ const COMPARISON: &str = r#"{"key":"","version":18446744073709551615},"#;
 /// The body of `/write`.
 const WRITE: &str = r#"{"key":"","value":}"#;
 
+/// The limit of a record, unless the cluster takes larger values.
+const RECORD_BYTES_MAX: usize = 64 << 20;
+
 /// Characters of a key that an error shows.
 const SHOWN_CHARS_MAX: usize = 80;
 
@@ -35,11 +38,13 @@ pub(in crate::cli) struct Limits {
     body_bytes: usize,
     json: Bounds,
     pub token: Token,
+    pub history_id: Option<String>,
 }
 
 impl Limits {
     pub(super) async fn of(session: &Session) -> Result<Limits, CliError> {
-        let Health { shared_settings, store, .. } = session.call(&NodeRequest::get("/health")).await?;
+        let Health { shared_settings, store, history_id, .. } =
+            session.call(&NodeRequest::get("/health")).await?;
         let shared_settings = shared_settings.unwrap_or_default();
         let token = session.token().await?;
         // A raft member does not list MAX_TAIL.
@@ -62,7 +67,13 @@ impl Limits {
                 number_chars_max: limit("MAX_NUMBER_CHARS")?,
             },
             token,
+            history_id,
         })
+    }
+
+    /// The bytes that one record of a file may have. Escapes can make a value three times as long there.
+    pub(in crate::cli) fn record_bytes(&self) -> usize {
+        RECORD_BYTES_MAX.max(self.body_bytes.saturating_add(self.key_bytes).saturating_mul(3))
     }
 
     /// Returns the bytes that the edit takes in a batch. One that no transaction can carry takes all of them.

@@ -55,10 +55,36 @@ pub(super) struct Options {
     /// Write only the keys that do not exist.
     pub keeps_existing: bool,
     /// Write nothing if more keys would be deleted.
-    pub max_deletes: Option<u64>,
+    pub max_deletes: Option<DeleteCap>,
     /// Whether a stored value will do for a wanted one that has another text.
     pub is_equivalent: fn(stored: &str, wanted: &str) -> bool,
     pub basis: Option<Basis>,
+}
+
+/// The number of keys that may be deleted.
+#[derive(Clone, Copy)]
+pub(super) enum DeleteCap {
+    /// `--max-deletes`
+    Given(u64),
+    /// The default of a prune of a directory with this many keys: never all, and beyond ten at most half.
+    OfDirectory(u64),
+}
+
+impl DeleteCap {
+    /// The same once it is known that `spared` keys of the directory are held or gone, and so are not its data.
+    fn without(self, spared: u64) -> DeleteCap {
+        match self {
+            DeleteCap::Given(_) => self,
+            DeleteCap::OfDirectory(keys) => DeleteCap::OfDirectory(keys.saturating_sub(spared)),
+        }
+    }
+
+    fn max(self) -> u64 {
+        match self {
+            DeleteCap::Given(max) => max,
+            DeleteCap::OfDirectory(keys) => (keys / 2).max(10).min(keys.saturating_sub(1)),
+        }
+    }
 }
 
 /// The cluster whose keys are to change.
@@ -107,6 +133,7 @@ impl Destination {
         tally: &RefCell<Tally>,
     ) -> Result<(), CliError> {
         tally.borrow_mut().expect_writes(spool.keys - spool.deletes);
+        tally.borrow_mut().undo.history_id.clone_from(&self.limits.history_id);
         // Another spool may have keys that this listing lacks.
         let mut lifetimes = mem::take(&mut self.lifetimes);
         let Destination { session, limits, .. } = &*self;
@@ -122,7 +149,7 @@ impl Destination {
         }
 
         let deleted = tally.borrow().deleted.clone();
-        if options.max_deletes.is_some_and(|max| deleted.len() as u64 + spool.deletes > max) {
+        if options.max_deletes.is_some_and(|cap| deleted.len() as u64 + spool.deletes > cap.max()) {
             planner.spared = count_deletes(&planner, spool, deleted).await.map_err(explain)?;
         }
         let transaction = plan_transaction(&planner, limits, spool).await.map_err(explain)?;
@@ -167,7 +194,8 @@ async fn dry_run(
     });
     let _ = counted.await?;
 
-    let within_cap = check_cap(&tally.borrow().deleted, planner.options);
+    let spared = spool.deletes.saturating_sub(tally.borrow().deleted.len() as u64);
+    let within_cap = check_cap(&tally.borrow().deleted, spared, planner.options);
     if !planner.options.is_json {
         preview.print(&tally.borrow().deleted);
     } else if within_cap.is_err() {
@@ -196,17 +224,22 @@ async fn count_deletes(
     });
     let _ = counted.await?;
 
-    check_cap(&deletes, planner.options).inspect_err(|_| list_deletes(&deletes))?;
+    check_cap(&deletes, spared.len() as u64, planner.options).inspect_err(|_| list_deletes(&deletes))?;
     Ok(spared)
 }
 
-fn check_cap(deletes: &BTreeSet<String>, options: &Options) -> Result<(), CliError> {
+fn check_cap(deletes: &BTreeSet<String>, spared: u64, options: &Options) -> Result<(), CliError> {
     let count = deletes.len() as u64;
-    match options.max_deletes {
-        Some(max) if count > max => Err(CliError::ConditionFailed(format!(
-            "{} would be deleted, and --max-deletes is {max}; nothing was written",
-            keys(count)
-        ))),
-        _ => Ok(()),
-    }
+    let problem = match options.max_deletes.map(|cap| cap.without(spared)).filter(|cap| count > cap.max()) {
+        None => return Ok(()),
+        Some(DeleteCap::Given(max)) => {
+            format!("{} would be deleted, and --max-deletes is {max}; nothing was written", keys(count))
+        }
+        Some(DeleteCap::OfDirectory(all)) => format!(
+            "{count} of the directory's {} would be deleted; nothing was written\n\
+             If the file is right, add --max-deletes {count}",
+            keys(all)
+        ),
+    };
+    Err(CliError::ConditionFailed(problem))
 }

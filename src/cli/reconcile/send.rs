@@ -9,7 +9,6 @@ use std::collections::HashSet;
 use ahash::RandomState;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quorate_client::raw::random_id;
 use serde::{Deserialize, Serialize};
 
 use super::IN_FLIGHT_MAX;
@@ -20,7 +19,7 @@ use super::plan::{OVERWRITTEN, Planner, Step};
 use super::spool::Spool;
 use super::tally::Tally;
 use crate::cli::CliError;
-use crate::cli::bulk::{idempotent, progress};
+use crate::cli::bulk::progress;
 use crate::cli::remote::{Effect, NodeRequest, parse};
 use crate::store::{Comparison, Expected, Ttl, Value};
 
@@ -168,7 +167,6 @@ impl Sender<'_> {
             if expected(step, tries).is_none() && step.warning != Some(OVERWRITTEN) {
                 tally.notes.add(OVERWRITTEN, edit.key());
             }
-            tally.undo.cover(edit.key());
             tally.count(edit.key(), step);
         }
         Ok(true)
@@ -193,7 +191,8 @@ impl Sender<'_> {
         }
 
         let request = NodeRequest::post("/txn", self.planner.options.acks.clone(), &transaction)?;
-        let Done { succeeded, version } = self.planner.session.call(&idempotent(request)).await?;
+        let Done { succeeded, version } =
+            self.planner.session.call(&self.planner.session.step(request)).await?;
         Ok((succeeded == Some(true)).then_some(version))
     }
 
@@ -212,12 +211,12 @@ impl Sender<'_> {
         }
         let query = self.planner.options.acks.clone().with("ttl", ttl).with("if_version", version);
         let request = match self.limits.fits_write(key, value.as_str()) {
-            true => idempotent(NodeRequest::post("/write", query, &Body { key, value })?),
+            true => self.planner.session.step(NodeRequest::post("/write", query, &Body { key, value })?),
             false => NodeRequest::Put {
                 key,
                 query,
                 body: value.as_str().to_owned().into(),
-                retry_key: random_id(),
+                retry_key: self.planner.session.step_key(),
             },
         };
         match self.planner.session.send(&request).await? {

@@ -66,13 +66,8 @@ impl Named {
 }
 
 impl Tally {
-    pub(in crate::cli) fn new(
-        command: &'static str,
-        target: &Target,
-        prefix: Option<&str>,
-        is_dry_run: bool,
-    ) -> Tally {
-        let undo = Undo::new(target, prefix);
+    pub(in crate::cli) fn new(command: &'static str, target: &Target, is_dry_run: bool) -> Tally {
+        let undo = Undo::new(target);
         Tally { command, is_json: target.json, is_dry_run, undo, ..Tally::default() }
     }
 
@@ -155,6 +150,10 @@ impl Progress for Tally {
         }
         self.is_interrupted = true;
         self.unconfirmed > 0
+    }
+
+    fn undo(&mut self) -> &mut Undo {
+        &mut self.undo
     }
 
     fn report(&mut self, has_succeeded: bool) {

@@ -9,7 +9,7 @@ use quorate_client::raw::QUEUE_PREFIX;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::security::{Grant, Role};
-use crate::store::{LeaseId, RETRY_PREFIX, shows_records};
+use crate::store::{Command, LeaseId, RETRY_PREFIX, shows_records};
 
 /// The low bits of a lease's number that name its owner. The others are random.
 const OWNER_BITS: u32 = 24;
@@ -114,9 +114,14 @@ impl Caller {
         common.map(str::to_owned).ok_or_else(|| self.outside())
     }
 
-    /// The name under which its `Idempotency-Key` is stored. It has the length and the characters of any other.
+    /// The name under which its `Idempotency-Key` is stored. A step stays one, of a command that no other name can join.
     pub(crate) fn retry_name(&self, name: &str) -> Option<String> {
-        self.grant().map(|grant| grant.digest(name.as_bytes()))
+        let grant = self.grant()?;
+        let digest = grant.digest(name.as_bytes());
+        let Some(Command { start, id }) = Command::of_name(name) else { return Some(digest) };
+
+        let id = u64::from_str_radix(&grant.digest(&id.to_be_bytes())[..16], 16).unwrap_or_default();
+        Some(format!("{}{digest}", Command { start, id }))
     }
 
     /// A lease's number that names this caller as its owner, so that ownership needs no record and cannot lag.

@@ -27,6 +27,18 @@ LATER = r"""
     };
     """
 
+# A key history that has dropped the first version after the start of a command.
+CUT = r"""
+    const ask = window.fetch;
+    window.fetch = async (url, options) => {
+      const response = await ask(url, options);
+      if (!url.includes("/history?")) return response;
+      const text = await response.text();
+      const start = JSON.parse(text).commands?.[0].start;
+      return new Response(start === undefined ? text : text.replace(/"first":\d+/, `"first":${start + 2}`));
+    };
+    """
+
 
 def await_changes(page: Page, wanted: list[list[str]]) -> None:
     def is_same() -> bool:
@@ -44,10 +56,13 @@ def value(page: Page, key: str) -> object:
     return json.loads(stored(page, key)).get("value")
 
 
-def transact(cluster: Cluster, operations: list[dict]) -> None:
+def transact(cluster: Cluster, operations: list[dict], idempotency_key: str = "") -> None:
     leader = until(cluster.leader, what="there is no leader")
     body = json.dumps({"then": operations}).encode()
-    urlopen(Request(f"{leader.url}/txn", body, {"content-type": "application/json"}), timeout=10).close()
+    headers = {"content-type": "application/json"}
+    if idempotency_key:
+        headers["idempotency-key"] = idempotency_key
+    urlopen(Request(f"{leader.url}/txn", body, headers), timeout=10).close()
 
 
 def choose(page: Page, version: int, **scope: str) -> None:
@@ -70,6 +85,18 @@ def await_note(page: Page, wanted: str) -> None:
 
     until_same(is_same)
     assert not page.find("#undo-edit").is_displayed()
+
+
+def await_line(page: Page, versions: int | str, url: str, extent: str) -> None:
+    history_id = page.get("/api/nodes/leader/history?limit=1")["history_id"]
+    wanted = [f"quorate revert --change {versions} --history-id {history_id} --url {url}", extent]
+
+    def is_same() -> bool:
+        is_same.seen = wanted, [page.text("#revert"), page.text("#undo-extent")]
+        return wanted == is_same.seen[1]
+
+    until_same(is_same)
+    assert page.find("#revert").is_displayed() and not page.find("#undo-cut").is_displayed()
 
 
 def run_command(page: Page, cluster: Cluster) -> tuple[int, str]:
@@ -107,10 +134,61 @@ def in_every_view_the_command_undoes_the_whole_transaction_and_nothing_else(page
             version = newest(page, "undo/b")["version"]
             choose(page, version, **scope)
             await_note(page, "That transaction changed beside, undo/a, undo/b and undo/new.")
-            assert page.text("#revert") == f"quorate revert --change {version} --url {node.url}"
+            await_line(page, version, node.url, "the whole transaction of that version")
             code, output = run_command(page, cluster)
             assert code == 0 and "reverted 4 keys" in output, (code, output)
             assert [value(page, key) for key in (*keys, "undo/later")] == [1, 1, None, 1, nth], scope
+
+
+@check("keys", "quorum", "raft")
+def the_command_undoes_all_steps_of_an_import_unless_the_history_may_lack_some(page: Page, cluster: Cluster) -> None:
+    node = follower_of(cluster)
+    page.open(node.url + "/")
+    tree = json.dumps({f"{nth:03}": nth for nth in range(300)})
+    command = [node.program, "import", "-", "--tree", "--prefix", "steps/", "--json", "--url", node.url]
+
+    with cluster.quiet():
+        done = subprocess.run(command, input=tree, stdout=subprocess.PIPE, text=True, timeout=30, check=True)
+        history = page.get("/api/nodes/leader/history?prefix=steps/&limit=1")
+        (imported,) = history["commands"]
+        start, steps = imported["start"], imported["steps"]
+        assert len(steps) > 1, steps
+        version = history["changes"][0]["version"]
+
+        with prepared(page, CUT):
+            choose(page, version, prefix="steps/")
+            assert page.find("#undo-cut").is_displayed() and not page.find("#revert").is_displayed()
+            assert [page.text("#undo-start"), page.text("#undo-first")] == [f"{start:,}", f"{start + 2:,}"]
+
+        page.open(node.url + "/")
+        choose(page, version, prefix="steps/")
+        await_line(page, json.loads(done.stdout)["versions"], node.url, f"one command of {len(steps)} steps")
+        code, output = run_command(page, cluster)
+        assert code == 0 and "reverted 300 keys" in output, (code, output)
+
+
+@check("keys", "quorum")
+def the_command_gains_a_later_step_and_spares_a_write_between_the_steps(page: Page, cluster: Cluster) -> None:
+    node = follower_of(cluster)
+    page.open(node.url + "/")
+
+    def step(start: int, name: str) -> str:
+        writes = [{"op": "write", "key": f"running/{name}{nth}", "value": 1} for nth in range(2)]
+        transact(cluster, writes, f"quorate:{start}:7:{name}")
+        return "{}-{}".format(*newest(page, f"running/{name}0")["transaction"])
+
+    with cluster.quiet():
+        start = put(page, "running/between", "1")
+        first = step(start, "a")
+        choose(page, newest(page, "running/a0")["version"], key="running/a0")
+        await_line(page, first, node.url, "the whole transaction of that version")
+
+        put(page, "running/between", "2")
+        second = step(start, "b")
+        await_line(page, f"{first},{second}", node.url, "one command of 2 steps")
+        code, output = run_command(page, cluster)
+        assert code == 0 and "reverted 4 keys" in output, (code, output)
+        assert value(page, "running/between") == 2
 
 
 @check("keys", "quorum", "raft")

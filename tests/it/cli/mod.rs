@@ -17,6 +17,7 @@ mod health;
 mod hints;
 mod history;
 pub(crate) mod import;
+mod input_limits;
 pub(crate) mod lock;
 pub(crate) mod notify;
 pub(crate) mod operator;

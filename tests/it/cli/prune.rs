@@ -15,12 +15,15 @@ use crate::support::processes::{Client, Cluster, Process, until};
 use crate::support::proxy::Proxies;
 use crate::support::{consul, size};
 
-pub(super) const PRUNE: [&str; 6] = ["import", "-", "--tree", "--prune", "--prefix", "d/"];
+/// Without the default cap on deletes, which its last argument lifts.
+pub(super) const PRUNE: [&str; 7] =
+    ["import", "-", "--tree", "--prune", "--prefix", "d/", "--max-deletes=999999"];
 const EXPORT: [&str; 4] = ["export", "--tree", "--prefix", "d/"];
 pub(super) const LOCK: &str = r#"{"holder":"h","id":"0123456789abcdef"}"#;
 
 pub(super) fn prune_with<'a>(options: &[&'a str]) -> Vec<&'a str> {
-    [&PRUNE, options].concat()
+    let has_cap = options.iter().any(|option| option.starts_with("--max-deletes"));
+    [&PRUNE[..PRUNE.len() - usize::from(has_cap)], options].concat()
 }
 
 pub(super) fn yaml(leaves: &BTreeMap<String, String>) -> String {
@@ -124,6 +127,35 @@ fn a_mistake_empties_no_directory() {
         fails(node, &[&PRUNE[..5], &[prefix]].concat(), "b: 1", (2, "ends in /"));
     }
     assert_eq!(stored(node), "a=1");
+}
+
+#[test]
+fn by_default_a_prune_deletes_neither_all_keys_nor_most_of_many() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let by_default = &PRUNE[..6];
+    for (stored, kept, is_allowed) in
+        [(1, 0, false), (50, 0, false), (11, 1, true), (12, 1, false), (50, 25, true), (50, 24, false)]
+    {
+        done(node, &PRUNE, &yaml(&numbered("k", stored)));
+        let file = yaml(&numbered("k", kept)) + "404: Not Found";
+        if is_allowed {
+            done(node, by_default, &file);
+            continue;
+        }
+
+        let cap = format!("--max-deletes {}", stored - kept);
+        fails(node, by_default, &file, (4, &format!("add {cap}")));
+        assert_eq!(below(node, "d/"), numbered("k", stored));
+        done(node, &[by_default, &Vec::from_iter(cap.split(' '))].concat(), &file);
+    }
+
+    // A lock stays in any case, so it does not count as a key that is left.
+    done(node, &PRUNE, "a: 1");
+    done(node, &["put", "d/lock", LOCK, "--ttl=1h"], "");
+    for options in [&[][..], &["--dry-run"]] {
+        fails(node, &[by_default, options].concat(), "404: Not Found", (4, "1 of the directory's 1 key"));
+    }
 }
 
 #[test]

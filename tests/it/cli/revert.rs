@@ -2,6 +2,7 @@
 
 mod authors;
 mod change;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -188,7 +189,7 @@ fn a_backup_or_an_export_reverts_only_the_selected_keys_unless_it_is_unfit() {
 
         assert_eq!(done(node, &["revert", "d/a", "--backup", "-"], &file), "reverted 1 key\n");
         assert_eq!(values(), "1222");
-        assert!(remarks(node, &FROM_BACKUP, &file).starts_with("- d/new\nto undo: "));
+        assert!(remarks(node, &FROM_BACKUP, &file).starts_with("- d/new\nonly a backup can undo this: "));
         assert_eq!(values(), "112");
     }
 }

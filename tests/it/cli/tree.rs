@@ -93,7 +93,7 @@ fn values_stay_as_they_were_typed() {
 fn a_flattened_tree_has_only_scalars() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];
-    let flatten = ["import", "-", "--tree", "--flatten", "--prune", "--prefix", "t/"];
+    let flatten = ["import", "-", "--tree", "--flatten", "--prune", "--max-deletes=99", "--prefix", "t/"];
     let stored =
         || Vec::from_iter(below(node, "t/").iter().map(|(key, value)| format!("{key}={value}"))).join(" ");
 
@@ -201,7 +201,8 @@ fn a_nested_file_gets_a_hint_and_its_extension_decides() {
     assert_eq!(remarks(node, &["import", "-"], r#"{"a":[{"b":1}],"c":{}}"#), "");
 
     let directory = Folder::new();
-    fails(node, &IMPORT, "{e: 1}", (2, "strict JSON"));
+    fails(node, &IMPORT, "{e: 1}", (2, "--format yaml"));
+    fails(node, &["import", "-"], "{e: 1}", (2, "--tree --format yaml"));
     done(node, &["import", &directory.put("flow.YML", b"{e: 1}"), "--tree"], "");
     assert_eq!(done(node, &["ls"], ""), "a\nc\ndb\ne\nfeatures\n");
 }
@@ -294,4 +295,26 @@ fn any_tree_is_copied_byte_for_byte() {
         done(node, &["import", "-", "--tree", "--prefix", &copy], &tree);
         assert_eq!(below(node, &copy), leaves, "seed {seed}");
     }
+}
+
+#[test]
+fn what_a_paste_or_a_slip_does_to_a_tree_is_named() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    for (file, cause) in [
+        ("db:\n\u{a0}\u{a0}host: a", "line 2: a name begins with the space U+00A0"),
+        ("\u{3000}db: 1", "U+3000"),
+        ("{\"a\": {\"b\": 1,\n}}", "line 1: strict JSON allows no trailing comma"),
+        ("{\"a\": [1, ]}", "trailing comma"),
+    ] {
+        fails(node, &IMPORT, file, (2, cause));
+    }
+    fails(node, &["import", "-"], r#"{"a": {"b": 1,}}"#, (2, "trailing comma"));
+    assert_eq!(done(node, &["ls"], ""), "");
+
+    assert_eq!(remarks(node, &IMPORT, "'\u{a0}a': \u{a0}b\nsize: 1.5e3"), "");
+    assert!(
+        remarks(node, &IMPORT, "a: 1\ntag: 8421e37")
+            .contains("exponent, unless it has quotes; the first is at line 2")
+    );
 }

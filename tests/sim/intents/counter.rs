@@ -16,8 +16,9 @@ pub async fn increment(client: &Client<'_>) -> Option<()> {
     let expires_at = Instant::now() + TTL;
     let (one, ten) = client.race(by(1), by(10)).await;
 
-    let value = |outcome: &TransactionOutcome| -> i64 {
-        outcome.results.last().unwrap().value.as_ref().unwrap().as_str().parse().unwrap()
+    let value = |outcome: &TransactionOutcome| {
+        let read = outcome.results.last().and_then(|read| read.value.as_ref());
+        read.and_then(|value| value.as_str().parse::<i64>().ok()).expect("the outcome has the new value")
     };
     let values = (value(&*one.done()?), value(&*ten.done()?));
     if Instant::now() < expires_at {

@@ -56,7 +56,7 @@ impl Check {
         let (format, notes) = if self.is_tree {
             formats::tree::read(input, self.format, self.flattens, name, &mut take)
         } else {
-            formats::read(input, self.format, name, &mut take)
+            formats::read(input, self.format, name, self.limits.record_bytes(), &mut take)
         }?;
 
         notes.invalid.iter().for_each(reject);

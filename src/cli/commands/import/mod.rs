@@ -20,7 +20,7 @@ use crate::cli::bulk::warn_of_open_prefix;
 use crate::cli::formats::{Format, tree};
 use crate::cli::output::print;
 use crate::cli::process::interrupt;
-use crate::cli::reconcile::{Destination, Options, Tally};
+use crate::cli::reconcile::{DeleteCap, Destination, Options, Tally};
 use crate::cli::remote::Target;
 use crate::cli::source::Input;
 use crate::store::consul::Item;
@@ -41,7 +41,7 @@ pub(crate) struct ImportArgs {
     /// Delete the keys below --prefix, which must end in /, that the tree lacks
     #[arg(long, requires_all = ["tree", "prefix"])]
     prune: bool,
-    /// If --prune would delete more than N keys, list them, write nothing and exit with 4
+    /// If --prune would delete more than N keys, list them, write nothing and exit with 4. By default, it deletes neither all keys of the directory, nor more than half of them and more than ten
     #[arg(long, value_name = "N", requires = "prune")]
     max_deletes: Option<u64>,
     /// Add this prefix to every key
@@ -68,7 +68,7 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), CliError> {
     }
 
     let input = Input::open(&args.file)?;
-    let tally = RefCell::new(Tally::new("import", &args.target, args.prefix.as_deref(), args.dry_run));
+    let tally = RefCell::new(Tally::new("import", &args.target, args.dry_run));
     interrupt::run(&tally, run(&args, input, &tally), |summary| print(&summary)).await
 }
 
@@ -98,12 +98,15 @@ async fn run(args: &ImportArgs, input: Input, tally: &RefCell<Tally>) -> Result<
         is_json: args.target.json,
         prefers_atomic: args.tree,
         keeps_existing: args.keep_existing,
-        max_deletes: args.max_deletes,
+        max_deletes: args.max_deletes.map(DeleteCap::Given),
         is_equivalent: if is_dump { has_same_bytes } else { |_, _| false },
         basis: None,
     };
     if args.prune {
-        checked.spool = prune::edits(&mut destination, prefix, &checked, args.flatten).await?;
+        destination.limits.token.warn_unless_covers(prefix, "prune");
+        let stored = destination.keys_below(prefix).await?;
+        options.max_deletes.get_or_insert(DeleteCap::OfDirectory(stored.len() as u64));
+        checked.spool = prune::edits(&destination, stored, &checked, args.flatten).await?;
         // An exported tree has bytes as a string, and its import must change nothing.
         options.is_equivalent = |stored, wanted| tree::is_leaf_of(wanted, stored);
     }

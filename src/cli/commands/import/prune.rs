@@ -14,10 +14,10 @@ use crate::store::Value;
 /// The keys of the file. A skipped key has no value.
 type Leaves = BTreeMap<String, Option<Value>>;
 
-/// The edits that make the directory `prefix` equal to a tree.
+/// The edits that make a directory with the keys `stored` equal to a tree.
 pub(super) async fn edits(
-    destination: &mut Destination,
-    prefix: &str,
+    destination: &Destination,
+    mut stored: BTreeSet<String>,
     checked: &Checked,
     flattens: bool,
 ) -> Result<Spool, CliError> {
@@ -30,8 +30,6 @@ pub(super) async fn edits(
         }
     }
 
-    destination.limits.token.warn_unless_covers(prefix, "prune");
-    let mut stored = destination.keys_below(prefix).await?;
     if !flattens {
         keep_maps(&destination.session, &stored, &mut leaves).await?;
     }

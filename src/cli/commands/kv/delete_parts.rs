@@ -9,7 +9,7 @@ use serde_json::json;
 use super::AckOptions;
 use super::deleted::{Deleted, Done, track};
 use crate::cli::CliError;
-use crate::cli::bulk::{Session, idempotent, keys, progress, stopped_midway};
+use crate::cli::bulk::{Session, keys, progress, stopped_midway};
 use crate::cli::output::print;
 use crate::cli::process::interrupt::{self, Progress};
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
@@ -64,7 +64,7 @@ impl Deletion<'_> {
     }
 
     async fn delete_atomically(&self, body: &serde_json::Value) -> Result<(), CliError> {
-        let request = idempotent(NodeRequest::post("/delete_prefix", self.acks.query(), body)?);
+        let request = self.session.step(NodeRequest::post("/delete_prefix", self.acks.query(), body)?);
         let response = track(self.deleted, self.session.send(&request)).await?;
 
         let Done { deleted, version } = parse(&response, Effect::Change)?;
@@ -132,7 +132,8 @@ impl Deletion<'_> {
             version: Option<u64>,
         }
         let deletes = Vec::from_iter(part.iter().map(|key| json!({"op": "delete", "key": key})));
-        let request = idempotent(NodeRequest::post("/txn", self.acks.query(), &json!({"then": deletes}))?);
+        let request =
+            self.session.step(NodeRequest::post("/txn", self.acks.query(), &json!({"then": deletes}))?);
         let response = track(self.deleted, self.session.send(&request)).await?;
         if matches!(response.status, 400 | 413) && part.len() > 1 {
             return Ok(false);

@@ -23,7 +23,7 @@ pub(super) async fn delete(args: DeleteArgs) -> Result<(), CliError> {
         return delete_preview::preview(prefix, &args.target).await;
     }
 
-    let deleted = RefCell::new(Deleted::new(Undo::new(&args.target, Some(prefix))));
+    let deleted = RefCell::new(Deleted::new(Undo::new(&args.target)));
     if args.in_parts {
         return delete_parts::delete(prefix, &body, &args.options.acks, &args.target, &deleted).await;
     }

@@ -59,6 +59,10 @@ impl Progress for Deleted {
         self.unconfirmed > 0
     }
 
+    fn undo(&mut self) -> &mut Undo {
+        &mut self.undo
+    }
+
     fn report(&mut self, has_succeeded: bool) {
         self.undo.print(has_succeeded && !self.is_interrupted, self.unconfirmed > 0);
     }

@@ -35,9 +35,11 @@ pub(super) async fn read(
     let deletes_below =
         if let Selection::Prefix(prefix) = selection { token.parts_of(prefix) } else { Vec::new() };
     let own = selection.clone();
+    let record_bytes = destination.limits.record_bytes();
     let selects = move |key: &str| own.has(key) && token.covers(key);
-    let Selected { records, notes: of_file, shared_directory } =
-        Input::open(path)?.read(move |input, name| select(input, name, selects, &deletes_below)).await?;
+    let Selected { records, notes: of_file, shared_directory } = Input::open(path)?
+        .read(move |input, name| select(input, name, record_bytes, selects, &deletes_below))
+        .await?;
 
     for key in &of_file.left_out_keys {
         notes.leave_out(WAS_HELD, key);
@@ -72,6 +74,7 @@ pub(super) async fn read(
 fn select(
     input: impl Read,
     name: &str,
+    record_bytes: usize,
     selects: impl Fn(&str) -> bool,
     deletes_below: &[String],
 ) -> Result<Selected, String> {
@@ -82,7 +85,7 @@ fn select(
         records.extend(selects(&record.key).then(|| (record.key.clone(), record)));
         Ok(())
     };
-    let (format, mut notes) = formats::read(input, None, name, &mut take)?;
+    let (format, mut notes) = formats::read(input, None, name, record_bytes, &mut take)?;
 
     if !matches!(format, Format::Backup | Format::Export) {
         return Err("it is neither a backup nor an export. A tree needs quorate import --tree --prune".into());

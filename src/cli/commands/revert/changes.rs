@@ -1,13 +1,14 @@
 //! The changes of the selected keys from a version on, and what undoing some of them leaves of a key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
 
 use quorate_client::{KeyChange, KeyState};
 
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::formats::is_held_lock;
-use crate::cli::key_history::{PAGE_CHANGES, Page, Selection, transaction_of};
+use crate::cli::key_history::{PAGE_CHANGES, Page, Selection, Steps, transaction_of};
 use crate::cli::versions::Versions;
 
 /// Changes of the first page. Most reads need no more, and a pass must be quick to get between two writes of a key.
@@ -22,6 +23,12 @@ pub(super) struct Changes {
     pub by_key: BTreeMap<String, Vec<KeyChange>>,
     /// No change up to this version is missing.
     pub version: u64,
+    /// The commands that some of them are steps of.
+    pub commands: BTreeSet<Steps>,
+    /// Where the history began at the last read.
+    pub first: u64,
+    /// The node's clock at that read.
+    now_unix_ms: u64,
 }
 
 /// A key after an undo.
@@ -74,6 +81,7 @@ impl Changes {
         loop {
             check_complete(&page, version, session)?;
 
+            self.commands.extend(page.node.commands.drain(..));
             let is_last = page.history.next.is_none() || !page.history.changes.iter().all(is_wanted);
             newest_first.extend(page.history.changes.drain(..).filter(is_wanted));
             if is_last {
@@ -86,7 +94,16 @@ impl Changes {
             self.by_key.entry(change.key.clone()).or_default().push(change);
         }
         self.version = through;
+        self.first = page.history.first;
+        self.now_unix_ms = page.node.now_unix_ms;
         Ok(())
+    }
+
+    /// Returns true if the TTL of what a change has replaced would have run out by now, however much of it was left.
+    pub(super) fn would_have_expired(&self, change: &KeyChange) -> bool {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.now_unix_ms);
+        let ttl = change.before.as_ref().and_then(|before| before.ttl);
+        change.applied.zip(ttl).is_some_and(|(applied, ttl)| applied + ttl <= now)
     }
 
     /// Adds the changes since the last read. Returns false if the history shows nothing newer, or has a gap by now.

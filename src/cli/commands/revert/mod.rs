@@ -25,9 +25,9 @@ use crate::cli::CliError;
 use crate::cli::bulk::warn_of_open_prefix;
 use crate::cli::formats::Notes;
 use crate::cli::key_history::Selection;
-use crate::cli::output::print;
+use crate::cli::output::{print, printable};
 use crate::cli::process::interrupt;
-use crate::cli::reconcile::{Destination, Named, Options, Tally};
+use crate::cli::reconcile::{DeleteCap, Destination, Named, Options, Tally};
 use crate::cli::remote::Target;
 use crate::cli::versions::Versions;
 
@@ -49,6 +49,9 @@ pub(crate) struct RevertArgs {
     /// Undo the transactions of these versions and no others, such as 7,394-694. `quorate history` lists them
     #[arg(long, value_name = "VERSIONS", group = "source")]
     change: Option<Versions>,
+    /// Write nothing unless the cluster has this history_id. In another history, the same versions are other changes
+    #[arg(long, value_name = "ID", conflicts_with = "backup")]
+    history_id: Option<String>,
     /// If keys have changed since --change, keep those changes and undo the rest, instead of exiting with 4
     #[arg(long, conflicts_with_all = ["before", "backup"])]
     keep_changed: bool,
@@ -87,7 +90,7 @@ pub(crate) async fn revert(args: RevertArgs) -> Result<(), CliError> {
         return Err(CliError::Usage("--prefix is empty: to revert every key, use --all".into()));
     }
 
-    let mut tally = Tally::new("revert", &args.target, args.prefix.as_deref(), args.dry_run);
+    let mut tally = Tally::new("revert", &args.target, args.dry_run);
     tally.named = Some(Named::default());
     let tally = RefCell::new(tally);
 
@@ -113,6 +116,15 @@ pub(crate) async fn revert(args: RevertArgs) -> Result<(), CliError> {
 async fn run(args: &RevertArgs, tally: &RefCell<Tally>, outcome: &mut Outcome) -> Result<(), CliError> {
     let selection = Selection::new(args.key.as_ref(), args.prefix.as_ref());
     let mut destination = Destination::open(&args.target, args.dry_run).await?;
+    if let Some(meant) = &args.history_id
+        && destination.limits.history_id.as_ref() != Some(meant)
+    {
+        let found = destination.limits.history_id.as_deref().unwrap_or("none");
+        return Err(CliError::Failed(printable(&format!(
+            "these versions are of the history {meant}, but the cluster has {found}: it is another cluster, or has \
+             lost its data since; nothing was written"
+        ))));
+    }
     if let Selection::Prefix(prefix) = &selection {
         warn_of_open_prefix(prefix);
         destination.limits.token.warn_unless_covers(prefix, "revert");
@@ -124,7 +136,7 @@ async fn run(args: &RevertArgs, tally: &RefCell<Tally>, outcome: &mut Outcome) -
         is_json: args.target.json,
         prefers_atomic: true,
         keeps_existing: false,
-        max_deletes: args.max_deletes,
+        max_deletes: args.max_deletes.map(DeleteCap::Given),
         is_equivalent: |_, _| false,
         basis: None,
     };

@@ -9,11 +9,11 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
-use std::mem;
+use std::{mem, ptr};
 
-use quorate_client::KeyChange;
+use quorate_client::{KeyChange, KeyState};
 
-use super::changes::{Changes, Undone, is_among, is_expiry};
+use super::changes::{Changes, HAS_EXPIRED, Undone, is_among, is_expiry};
 use super::rescue::Rescue;
 use super::{Outcome, RevertArgs, before, change, report};
 use crate::cli::CliError;
@@ -21,9 +21,22 @@ use crate::cli::formats::Notes;
 use crate::cli::key_history::{Selection, transaction_of};
 use crate::cli::output::remark;
 use crate::cli::reconcile::{Basis, Destination, Edit, Options, Tally};
+use crate::cli::undo::command_line;
+use crate::cli::versions::Versions;
 use crate::store::{Ttl, Value};
 
 const PASSES_MAX: u32 = 50;
+
+/// What a pass undoes.
+#[derive(Clone, Copy)]
+enum Rule<'a> {
+    /// These transactions. A later change stays.
+    Change(&'a Versions),
+    /// Every change from a version on, also one that follows the revert's own write.
+    Before,
+    /// The same once the history may lack the revert's own writes: keys that it has given up on are overwritten.
+    Overwrite,
+}
 
 pub(super) struct Passes<'a> {
     args: &'a RevertArgs,
@@ -64,6 +77,11 @@ impl<'a> Passes<'a> {
                 remark(&format!("`quorate history` has no change of these keys from version {first} on"));
             }
             _ => {}
+        }
+        if let Some(versions) = &args.change
+            && matches!(selection, Selection::Prefix(prefix) if prefix.is_empty())
+        {
+            check_whole(versions, &changes, destination.limits.history_id.as_deref(), args)?;
         }
         Ok(Passes { args, selection, changes, given_up: BTreeSet::new(), rescue: None })
     }
@@ -115,26 +133,35 @@ impl<'a> Passes<'a> {
         Ok(())
     }
 
+    fn rule(&self) -> Rule<'a> {
+        match &self.args.change {
+            Some(versions) => Rule::Change(versions),
+            None if self.given_up.is_empty() => Rule::Before,
+            None => Rule::Overwrite,
+        }
+    }
+
     /// Returns the edits that are still to be made, deletes last, and notes in `outcome` what gets none.
     fn plan(&self, tally: &Tally, outcome: &mut Outcome) -> (Vec<Edit>, Basis) {
-        // Only `--before` undoes a write that follows its own, and only while it can see it.
-        let undoes_all = self.args.before.is_some();
-        let has_given_up = !self.given_up.is_empty();
-        let is_settled = |key: &str| tally.has_changed_key(key) && (!undoes_all || has_given_up);
+        let rule = self.rule();
+        let is_settled = |key: &str| match rule {
+            Rule::Change(_) => tally.has_changed_key(key),
+            Rule::Before => false,
+            Rule::Overwrite => tally.has_changed_key(key) && !self.given_up.contains(key),
+        };
         outcome.kept.retain(|key, _| is_settled(key));
         outcome.notes = Notes::default();
 
         let mut edits = Vec::new();
         let mut existing = HashSet::new();
-        for (key, changes) in &self.changes.by_key {
-            if is_settled(key) && !(undoes_all && self.given_up.contains(key)) {
+        for (key, changes) in self.changes.by_key.iter().filter(|(key, _)| !is_settled(key)) {
+            let Some(Undone { state, left_out, has_changed }) = self.undo(rule, key, changes) else {
                 continue;
-            }
-            let Some(Undone { state, left_out, has_changed }) = self.undo(key, changes) else { continue };
+            };
             if let Some(reason) = left_out {
                 outcome.notes.leave_out(reason, key);
             }
-            if has_changed && let Some(versions) = &self.args.change {
+            if has_changed && let Rule::Change(versions) = rule {
                 let first = changes.iter().find(|change| is_among(change, versions));
                 outcome.kept.extend(first.map(|change| (key.clone(), change.version)));
             }
@@ -144,33 +171,105 @@ impl<'a> Passes<'a> {
                 continue;
             }
             existing.extend(now.and_then(|now| now.value.as_ref()).map(|_| key.clone()));
-            edits.push(match state.and_then(|state| Some((state.value.as_ref()?, state.ttl))) {
-                Some((value, ttl)) => {
-                    let value = Value::from_json_text(value.as_json());
-                    Edit::Write { key: key.clone(), value, ttl: ttl.and_then(Ttl::new) }
-                }
-                None => Edit::Delete { key: key.clone() },
-            });
+            edits.push(edit_to(key, state));
 
-            if undoes_all {
-                let undone = changes
-                    .iter()
-                    .filter(|change| !is_expiry(change) && !is_among(change, &tally.undo.versions));
-                outcome.transactions.extend(undone.map(|change| *transaction_of(change).start()));
+            match rule {
+                Rule::Change(versions) if now.is_none() && was_recreated(changes, versions) => {
+                    outcome
+                        .notes
+                        .add_uncut("it returns, although somebody has created and deleted it since", key);
+                }
+                Rule::Change(_) => {}
+                Rule::Before | Rule::Overwrite => {
+                    let undone = changes
+                        .iter()
+                        .filter(|change| !is_expiry(change) && !is_among(change, &tally.undo.versions));
+                    outcome.transactions.extend(undone.map(|change| *transaction_of(change).start()));
+                }
             }
         }
 
         edits.sort_by_key(Edit::is_delete);
-        (edits, Basis { version: self.changes.version, existing, overwrites: undoes_all && has_given_up })
+        (
+            edits,
+            Basis { version: self.changes.version, existing, overwrites: matches!(rule, Rule::Overwrite) },
+        )
     }
 
-    fn undo<'b>(&self, key: &str, changes: &'b [KeyChange]) -> Option<Undone<'b>> {
-        let Some(versions) = &self.args.change else {
-            return before::undo(changes, matches!(self.selection, Selection::Key(_)));
+    fn undo<'b>(&self, rule: Rule<'_>, key: &str, changes: &'b [KeyChange]) -> Option<Undone<'b>> {
+        let now = changes.last()?.after.as_ref();
+        let undone = match rule {
+            Rule::Change(_) if self.given_up.contains(key) => Undone { has_changed: true, ..Undone::at(now) },
+            Rule::Change(versions) => change::undo(changes, versions)?,
+            Rule::Before | Rule::Overwrite => {
+                before::undo(changes, matches!(self.selection, Selection::Key(_)))?
+            }
         };
-        if self.given_up.contains(key) {
-            return Some(Undone { has_changed: true, ..Undone::at(changes.last()?.after.as_ref()) });
-        }
-        change::undo(changes, versions)
+
+        let has_replaced_it = |change: &&KeyChange| {
+            change.before.as_ref().zip(undone.state).is_some_and(|(before, state)| ptr::eq(before, state))
+        };
+        let is_over = changes
+            .iter()
+            .find(has_replaced_it)
+            .is_some_and(|change| self.changes.would_have_expired(change));
+        Some(if now.is_none() && is_over {
+            Undone { state: None, ..undone }.left_out(HAS_EXPIRED)
+        } else {
+            undone
+        })
     }
+}
+
+fn edit_to(key: &str, state: Option<&KeyState>) -> Edit {
+    let key = key.to_owned();
+    match state.and_then(|state| Some((state.value.as_ref()?, state.ttl))) {
+        Some((value, ttl)) => {
+            Edit::Write { key, value: Value::from_json_text(value.as_json()), ttl: ttl.and_then(Ttl::new) }
+        }
+        None => Edit::Delete { key },
+    }
+}
+
+/// Returns true if a key was created after the last of its changes that are to be undone.
+fn was_recreated(changes: &[KeyChange], versions: &Versions) -> bool {
+    changes
+        .iter()
+        .rev()
+        .take_while(|change| !is_among(change, versions))
+        .any(|change| change.before.is_none())
+}
+
+/// Fails if `versions` may be only some of the steps of a command: its undo would leave half of the mistake.
+fn check_whole(
+    versions: &Versions,
+    changes: &Changes,
+    history_id: Option<&str>,
+    args: &RevertArgs,
+) -> Result<(), CliError> {
+    let mut whole = versions.clone();
+    let mut is_partial = false;
+    for command in
+        changes.commands.iter().filter(|command| command.each().any(|step| versions.overlaps(&step)))
+    {
+        if changes.first > command.start.saturating_add(1) {
+            return Err(CliError::Failed(format!(
+                "these are steps of a command that began after version {}, and the key history only begins at version \
+                 {}, so it may lack the first ones; nothing was written\n\
+                 Use --backup FILE, or add a key or --prefix to undo what is left",
+                command.start, changes.first
+            )));
+        }
+        is_partial |= !command.each().all(|step| versions.overlaps(&step));
+        command.each().for_each(|step| whole.add(step));
+    }
+
+    if !is_partial {
+        return Ok(());
+    }
+    Err(CliError::Usage(format!(
+        "these are only some of the steps of one command; nothing was written\n\
+         To undo only a part, add a key or --prefix. To undo all: {}",
+        command_line(&whole, history_id, &args.target)
+    )))
 }

@@ -53,13 +53,19 @@ pub(super) fn changed_since(args: &RevertArgs, kept: &BTreeMap<String, u64>, has
         "since; nothing was written\nTo undo the rest, add --keep-changed"
     };
 
-    let (key, first) = kept.first_key_value().map_or(("", 0), |(key, first)| (key.as_str(), *first));
-    let dashes = if key.starts_with('-') { "-- " } else { "" };
+    // No argument can hold a NUL, so the command would name another key.
+    let overwrite = kept.iter().find(|(key, _)| !key.contains('\0')).map(|(key, first)| {
+        let dashes = if key.starts_with('-') { "-- " } else { "" };
+        let options = args.target.as_options();
+        format!(
+            "\nTo overwrite such a key: quorate revert --before {first} {options} {dashes}{}",
+            shell_word(key)
+        )
+    });
     CliError::ConditionFailed(format!(
-        "{} {verb} changed {state}\nTo overwrite such a key: quorate revert --before {first} {} {dashes}{}",
+        "{} {verb} changed {state}{}",
         keys(count),
-        args.target.as_options(),
-        shell_word(key)
+        overwrite.unwrap_or_default()
     ))
 }
 

@@ -1,6 +1,6 @@
 //! Why a file is no tree, or some keys make none. No message shows a value, which may be a secret.
 
-use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX};
+use super::{TOML_BYTES_MAX, TREE_BYTES_MAX, TREE_DEPTH_MAX};
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::cli) enum TreeError {
@@ -20,6 +20,14 @@ pub(in crate::cli) enum TreeError {
     FlatFormat,
     #[error("it is not one document of strict JSON, without comments or NaN: {0}")]
     Json(#[from] serde_json::Error),
+    #[error("strict JSON allows no trailing comma before a closing bracket: remove the comma")]
+    TrailingComma,
+    #[error("in JSON a name needs double quotes. If this is YAML, add --format yaml")]
+    UnquotedName,
+    #[error("a name begins with the space U+{:04X}: indent with ordinary spaces, or put the name in quotes", u32::from(*.0))]
+    OddSpace(char),
+    #[error("it has more than {} KiB, the limit for TOML: convert it to JSON or YAML", TOML_BYTES_MAX >> 10)]
+    TomlTooLarge,
     #[error("it is not valid YAML: {0}")]
     Yaml(String),
     #[error("it is not valid TOML: {0}")]

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX, TreeError};
 use crate::cli::formats::Notes;
-use crate::cli::formats::stream::Entries;
+use crate::cli::formats::stream::{Entries, lacks_quoted_name};
 use crate::cli::formats::values::is_nested;
 
 /// Returns the key and the JSON of each leaf. With `flattens`, a list is a map whose names are 0, 1 and so on.
@@ -17,7 +17,7 @@ pub(super) fn leaves(
     flattens: bool,
     notes: &mut Notes,
 ) -> Result<BTreeMap<String, String>, TreeError> {
-    let top: &RawValue = serde_json::from_str(json)?;
+    let top: &RawValue = serde_json::from_str(json).map_err(|error| explain(json, error))?;
     if !top.get().starts_with('{') {
         return Err(TreeError::NoMap);
     }
@@ -26,6 +26,20 @@ pub(super) fn leaves(
     let mut walk = Walk { flattens, notes, leaves: BTreeMap::new(), bytes: 0 };
     walk.descend("", json, 1)?;
     Ok(walk.leaves)
+}
+
+/// Names the two mistakes for which the parser's own words mislead.
+fn explain(json: &str, error: serde_json::Error) -> TreeError {
+    let lines_before: usize =
+        json.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
+    let through_fault = json.as_bytes().get(..lines_before + error.column()).unwrap_or_default();
+    match through_fault {
+        [before @ .., b'}' | b']'] if before.trim_ascii_end().ends_with(b",") => {
+            TreeError::TrailingComma.at_offset(before, before.trim_ascii_end().len())
+        }
+        _ if lacks_quoted_name(&error) => TreeError::UnquotedName.at_line(error.line()),
+        _ => error.into(),
+    }
 }
 
 /// Checks valid JSON in one pass, whereas the walk reads it again at each level. A list is a value, whose

@@ -20,6 +20,8 @@ use super::{Format, Notes, Record, Sink, decoded, detect, env, json_value};
 
 /// The limit of a file, of what its aliases copy, and of its keys and values together.
 const TREE_BYTES_MAX: usize = 16 << 20;
+/// The limit of a TOML file, whose parser takes several hundred times that for long dotted names.
+const TOML_BYTES_MAX: usize = 512 << 10;
 const TREE_DEPTH_MAX: usize = 64;
 
 /// Reads a tree as [`super::read`] reads the other formats.
@@ -36,10 +38,11 @@ pub(in crate::cli) fn read(
     }
 
     let format = chosen.unwrap_or_else(|| format_of(&text, name));
-    let mut sink = Sink { take, is_exact: false, notes: Notes::default() };
+    let mut sink = Sink::new(take, false);
     let json = match format {
         Format::Json => Ok(text),
         Format::Yaml => yaml::to_json(&text, &mut sink.notes.of_file),
+        Format::Toml if text.len() > TOML_BYTES_MAX => Err(TreeError::TomlTooLarge),
         Format::Toml => toml::to_json(&text),
         _ => Err(TreeError::FlatFormat),
     };

@@ -19,6 +19,7 @@ pub(super) fn to_json(text: &str, warnings: &mut Vec<String>) -> Result<String, 
         anchors: HashMap::new(),
         copied_bytes: 0,
         odd_number_line: None,
+        exponent_line: None,
     };
     let json = reader.document().map_err(|error| error.at_line(reader.line))?;
 
@@ -26,6 +27,9 @@ pub(super) fn to_json(text: &str, warnings: &mut Vec<String>) -> Result<String, 
         format!(
             "numbers such as 0755, 0x1F, +1 and .5 stay as typed, in strings; the first is at line {line}"
         )
+    }));
+    warnings.extend(reader.exponent_line.map(|line| {
+        format!("text such as 8421e37 is a number with an exponent, unless it has quotes; the first is at line {line}")
     }));
     json.ok_or(TreeError::Empty)
 }
@@ -39,6 +43,8 @@ struct Reader<'a> {
     copied_bytes: usize,
     /// The first line with a number that JSON spells differently.
     odd_number_line: Option<usize>,
+    /// The first line with a number that may be meant as a hash.
+    exponent_line: Option<usize>,
 }
 
 impl<'a> Reader<'a> {
@@ -124,6 +130,9 @@ impl<'a> Reader<'a> {
         if number.is_some() && serde_json::from_str::<&RawValue>(text).is_ok() {
             // Most likely a hash, such as 1234e567, which clients would read as infinity.
             let overflows = number.is_some_and(f64::is_infinite) && text.contains(['e', 'E']);
+            if text.contains(['e', 'E']) && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+                self.exponent_line.get_or_insert(self.line);
+            }
             return if overflows { Err(TreeError::Number) } else { Ok(text.into()) };
         }
         if number.is_some_and(f64::is_finite) || text.starts_with("0x") || text.starts_with("0o") {
@@ -175,6 +184,13 @@ impl<'a> Reader<'a> {
     fn name(&mut self, event: &Event<'a>, depth: usize) -> Result<String, TreeError> {
         if is_missing(event) {
             return Err(TreeError::Yaml("a name is missing".into()));
+        }
+        // YAML takes only the ASCII space for indentation. Text from a web page has others.
+        if let Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. } = event
+            && let Some(space) =
+                value.chars().next().filter(|first| first.is_whitespace() || *first == '\u{200b}')
+        {
+            return Err(TreeError::OddSpace(space));
         }
         if let Event::Scalar { value, anchor_id: 0, tag: None, .. } = event {
             return Ok(value.to_string());

@@ -35,6 +35,9 @@ struct HistoryResponse<'a> {
     node_id: &'a str,
     /// The changes, newest first.
     changes: Vec<HistoryChange<'a>>,
+    /// The commands, such as an import, that some of these changes are steps of.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    commands: Vec<HistoryCommand>,
     /// The `before` of the next page, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
@@ -49,6 +52,16 @@ struct HistoryResponse<'a> {
     /// The history that the versions belong to: pass it with `before`.
     #[serde(skip_serializing_if = "Option::is_none")]
     history_id: Option<&'a str>,
+}
+
+/// A command whose idempotency keys begin with `quorate:START:ID:`.
+#[derive(Serialize, ToSchema)]
+struct HistoryCommand {
+    /// The version before its first step. If `first` is above the next one, steps may be missing.
+    start: u64,
+    /// The first and the last version of each step that the key history has, also beyond this page.
+    #[schema(value_type = Vec<Vec<u64>>)]
+    steps: Vec<Group>,
 }
 
 /// A change of a key.
@@ -186,7 +199,9 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
     };
     let HistorySlice { changes, first, next } = read_page(&view, before, limit, selects).await;
 
+    let commands = view.commands(&changes).into_iter();
     let response = HistoryResponse {
+        commands: commands.map(|(command, steps)| HistoryCommand { start: command.start, steps }).collect(),
         status: SuccessStatus::Success,
         node_id: &api.node_id,
         changes: changes.iter().map(|change| HistoryChange::new(change, bytes_as)).collect(),

@@ -326,6 +326,7 @@ impl Machine {
         entries.into_iter().for_each(|entry| self.put(store, entry, group, now));
         if let Some(companion) = companion {
             self.expirations.note_request(group.last, companion.ttl(), now);
+            self.key_history.note_request(&companion, group.last);
             store.remember(companion, group.last);
         }
     }

@@ -261,7 +261,7 @@ fn a_key_that_keeps_changing_is_named_and_only_before_overwrites_it() {
         // A heartbeat: the history does not show it, but no read of the history outlasts it.
         let addr = node.addr();
         let result = ask_among(node, &["revert", "--all", option, &mistake], move |request| {
-            if request.starts_with(b"GET /history") {
+            if request.starts_with(b"GET /history?prefix=") {
                 transact(&mut Client::new(addr, DEADLINE), &writes(&[("hot", 2)]));
             }
         });
@@ -293,7 +293,8 @@ fn a_revert_in_several_steps_keeps_or_names_a_key_that_changes_meanwhile() {
                         client.send("PUT", "/kv/large", Some(&large)).unwrap().ok();
                     }
                 });
-            assert!(actual == code && stderr.contains("d/0239") && stderr.contains("to undo: "), "{stderr}");
+            let undo = if history_bytes == "16MiB" { "to undo: " } else { "only a backup can undo this" };
+            assert!(actual == code && stderr.contains("d/0239") && stderr.contains(undo), "{stderr}");
             let summary =
                 if code == 0 { "reverted 240 keys\n" } else { "reverted 239 keys; 1 changed since\n" };
             assert_eq!(stdout, summary);

@@ -10,6 +10,7 @@ use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::super::bulk::{ask, contents, done, fails, in_both_modes, is_write, lines, numbered};
+use super::super::prune::PRUNE;
 use super::super::tree::{below, remarks};
 use super::wait_for_expiry;
 use crate::support::command::{DEADLINE, pid_of, quorate, wait_until};
@@ -99,7 +100,7 @@ fn the_undo_line_undoes_all_steps_of_its_command_and_nothing_else() {
         let proxies = Proxies::new();
         let url = format!("http://{}", proxies.rewriting(addr, Arc::new(between_steps)));
 
-        let (_, _, stderr) = ask(&url, &["import", "-", "--tree", "--prune", "--prefix", "d/"], b"new: 1");
+        let (_, _, stderr) = ask(&url, &PRUNE, b"new: 1");
         assert_eq!(paste(&stderr, "to undo: "), "reverted 42 keys\n");
 
         let mut delete = quorate(&["delete", "--prefix", "d/", "--in-parts"], &[("QUORATE_URL", &url)]);
@@ -108,8 +109,7 @@ fn the_undo_line_undoes_all_steps_of_its_command_and_nothing_else() {
         assert_eq!(below(leader, "d/"), numbered("", 41));
 
         // Without another client, the steps are one range.
-        let (_, _, stderr) =
-            ask(&leader.url(), &["import", "-", "--tree", "--prune", "--prefix", "d/"], b"new: 1");
+        let (_, _, stderr) = ask(&leader.url(), &PRUNE, b"new: 1");
         assert!(!stderr.lines().last().unwrap().contains(','), "{stderr}");
     });
 }
@@ -138,10 +138,9 @@ fn a_silent_job_stays_silent_and_json_has_the_versions() {
 
     let mut delete = quorate(&["delete", "--all", "--token", "a-secret"], &[("QUORATE_URL", &node.url())]);
     let shown = Terminal::run(&mut delete, 80).wait_for("deleted 1 key");
-    assert!(
-        shown.starts_with(&format!("to undo: quorate revert --change 18 --url {}\r\n", node.url())),
-        "{shown}"
-    );
+    let history = node.health()["history_id"].take();
+    let line = format!("--change 18 --history-id {} --url {}\r\n", history.as_str().unwrap(), node.url());
+    assert!(shown.starts_with(&format!("to undo: quorate revert {line}")), "{shown}");
 }
 
 #[test]

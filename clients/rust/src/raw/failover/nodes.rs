@@ -91,7 +91,7 @@ impl Nodes {
     }
 
     /// The same nodes, without notices if `is_quiet`.
-    pub(crate) fn quiet(&self, is_quiet: bool) -> Nodes {
+    pub fn quiet(&self, is_quiet: bool) -> Nodes {
         if is_quiet { Nodes { notify: Arc::new(|_| {}), ..self.clone() } } else { self.clone() }
     }
 

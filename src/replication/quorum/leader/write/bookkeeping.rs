@@ -31,6 +31,7 @@ impl Shared {
         let Some(companion) = companion else { return };
 
         self.expirations.note_request(version, companion.ttl(), now);
+        self.key_history.note_request(&companion, version);
         let is_new = self.store.remember(companion, version);
         assert!(is_new, "R16: the request of version {version} is remembered already");
     }

@@ -1,0 +1,67 @@
+//! A file beyond a limit is rejected before it fills the memory.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use super::bulk::done;
+use crate::support::processes::{Cluster, PROGRAM, Process};
+
+/// Runs the command with 512 MB of memory. Its input is `head`, `filler` that many times, and `tail`.
+fn run_capped(
+    node: &Process,
+    args: &str,
+    head: &str,
+    filler: (&str, usize),
+    tail: &str,
+) -> (Option<i32>, String) {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &format!("ulimit -d 500000; exec \"$0\" {args}"), PROGRAM]).env_clear();
+    shell.env("QUORATE_URL", node.url()).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = shell.spawn().unwrap();
+
+    // A command that rejects its input does not read all of it.
+    let mut input = child.stdin.take().unwrap();
+    let mut parts = [head].into_iter().chain(std::iter::repeat_n(filler.0, filler.1)).chain([tail]);
+    let _ = parts.try_for_each(|part| input.write_all(part.as_bytes()));
+    drop(input);
+
+    let output = child.wait_with_output().unwrap();
+    (output.status.code(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn a_record_has_64_mib_at_most() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    let mebibyte = "x".repeat(1 << 20);
+    let backup_head = done(node, &["backup", "-"], "").lines().next().unwrap().to_owned();
+
+    for (args, head, mebibytes) in [
+        ("import -", r#"{"k":""#.to_owned(), 600),
+        ("revert --all --backup -", "{\"quorate_export\":1}\n{\"key\":\"k\",\"value\":\"".to_owned(), 600),
+        ("revert --all --backup -", format!("{backup_head}\n{{\"key\":\"k\",\"version\":1,\"value\":\""), 65),
+    ] {
+        let (code, said) = run_capped(node, args, &head, (&mebibyte, mebibytes), "\"}\n");
+        assert!(code == Some(2) && said.contains("one record has more than 64"), "{args}: {code:?} {said}");
+    }
+
+    let (code, said) = run_capped(node, "import -", r#"{"k":""#, (&mebibyte, 63), "\"}");
+    assert!(code == Some(2) && said.contains("MAX_BODY_BYTES"), "{code:?} {said}");
+}
+
+#[test]
+fn toml_has_512_kib_at_most() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let toml = |bytes: usize| {
+        let mut file = String::new();
+        while file.len() < bytes {
+            file += &format!("k{}{}=1\n", file.len(), ".a".repeat(60));
+        }
+        run_capped(&cluster.nodes[0], "import - --tree --format toml --dry-run", &file, ("", 0), "")
+    };
+
+    let (code, said) = toml(511 << 10);
+    assert_eq!(code, Some(0), "{said}");
+    let (code, said) = toml(513 << 10);
+    assert!(code == Some(2) && said.contains("512 KiB"), "{code:?} {said}");
+}
