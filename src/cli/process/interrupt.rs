@@ -91,7 +91,10 @@ fn end_if_stuck(ignored: Vec<Signal>) -> Result<(), CliError> {
             if !ignored.contains(&signal) {
                 sleep(END_MAX).await;
                 let _ = die_of(signal);
-                // Process 1 does not die of a signal.
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "process 1 does not die of a signal, and main is stuck"
+                )]
                 std::process::exit(128 + signal.as_raw());
             }
         }
