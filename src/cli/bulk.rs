@@ -27,22 +27,27 @@ pub(super) struct Session {
     pub url: BaseUrl,
     /// No write that was acknowledged before the start has a higher one.
     pub version: u64,
-    /// Tells the changes of this command from those of others that begin at the same version.
-    id: u64,
+    /// What the key history knows its changes by.
+    pub command: Command,
+}
+
+#[derive(Deserialize)]
+struct Done {
+    version: u64,
+}
+
+/// An empty transaction is a linearizable read in both modes, which every token may send.
+fn barrier() -> Result<NodeRequest<'static>, Error> {
+    Ok(NodeRequest::post("/txn", QueryParams::default(), &json!({}))?.retried(Retry::ReadOnly))
 }
 
 impl Session {
     /// Waits up to `--timeout` for an election to end, but not for a URL at which nothing listens.
     pub(super) async fn open(target: &Target) -> Result<Session, CliError> {
-        #[derive(Deserialize)]
-        struct Done {
-            version: u64,
-        }
         let (nodes, timeout) =
             (target.nodes()?.believing_gateways(), target.timeout.unwrap_or(TIMEOUT_DEFAULT));
         let (client, deadline) = (Client::of(nodes.clone(), timeout), Instant::now() + timeout);
-        // An empty transaction is a linearizable read in both modes, which every token may send.
-        let request = NodeRequest::post("/txn", QueryParams::default(), &json!({}))?.retried(Retry::ReadOnly);
+        let request = barrier()?;
         let (url, response) = match nodes.send_to_leader(&request, &mut Attempts::default()).await {
             Ok((url, response)) if response.is_success() => (url, response),
             Err(error) if error.is_unconnected() || !error.is_transient() => return Err(error.into()),
@@ -50,12 +55,26 @@ impl Session {
             _ => client.exchange(deadline, || request.clone()).await.map_err(Error::into_unavailable)?,
         };
         let Done { version } = response.parse(Effect::Read)?;
-        Ok(Session { client, timeout, url, version, id: fastrand::u64(..) })
+        Ok(Session {
+            client,
+            timeout,
+            url,
+            version,
+            command: Command { start: version, id: fastrand::u64(..) },
+        })
+    }
+
+    /// Lets the command start at the present version. Its input may have taken so long that the key history no
+    /// longer reaches back to the session's, and would seem to lack steps.
+    pub(super) async fn start_now(&mut self) -> Result<(), CliError> {
+        let Done { version } = self.call(&barrier()?).await?;
+        self.command.start = version;
+        Ok(())
     }
 
     /// A new idempotency key, by which the key history knows a change as a step of this command.
     pub(super) fn step_key(&self) -> String {
-        format!("{}{}", Command { start: self.version, id: self.id }, random_id())
+        format!("{}{}", self.command, random_id())
     }
 
     pub(super) fn step<'a>(&self, request: NodeRequest<'a>) -> NodeRequest<'a> {

@@ -89,6 +89,11 @@ impl Steps {
         self.steps.iter().map(|(first, last)| *first..=*last)
     }
 
+    /// Returns true if a history that begins at `first` may have dropped some.
+    pub(super) fn may_be_cut(&self, first: u64) -> bool {
+        first > self.start.saturating_add(1)
+    }
+
     pub(super) fn versions(&self) -> Versions {
         let mut versions = Versions::default();
         self.each().for_each(|step| versions.add(step));

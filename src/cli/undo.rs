@@ -19,6 +19,8 @@ pub(super) struct Undo {
     pub versions: Versions,
     /// The history that they belong to, once that is known.
     pub history_id: Option<String>,
+    /// The version before its first step. A revert needs the key history from there on.
+    pub start: Option<u64>,
     target: Option<Target>,
     /// Why the key history cannot undo them.
     obstacle: Option<String>,
@@ -67,7 +69,8 @@ impl Undo {
     /// Takes the result of a [`look`].
     pub(super) fn note(&mut self, page: &Page) {
         self.history_id = self.history_id.take().or_else(|| page.node.history_id.clone());
-        if self.versions.span().is_some_and(|span| page.history.first > *span.start()) {
+        let needed = self.start.map(|start| start + 1).or(self.versions.span().map(|span| *span.start()));
+        if needed.is_some_and(|needed| page.history.first > needed) {
             self.obstacle = Some(page.beginning());
         }
     }

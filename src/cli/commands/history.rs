@@ -61,9 +61,15 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<(), CliError> {
 
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(page.node.now_unix_ms);
     print(&listing(&changes, now, args.diff))?;
-    for command in commands.iter().rev().filter(|command| command.each().len() > 1) {
+    for command in commands.iter().rev() {
         let (count, versions) = (command.each().len(), command.versions());
-        remark(&format!("the versions {versions} are one command, in {count} steps"));
+        if command.may_be_cut(page.history.first) {
+            remark(&format!(
+                "the versions {versions} are of a command that began before the key history does"
+            ));
+        } else if count > 1 {
+            remark(&format!("the versions {versions} are one command, in {count} steps"));
+        }
     }
     if page.history.next.is_some() {
         if let Some(versions) = changes.last().and_then(|change| change.transaction.as_ref()) {

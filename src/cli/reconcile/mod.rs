@@ -133,7 +133,13 @@ impl Destination {
         tally: &RefCell<Tally>,
     ) -> Result<(), CliError> {
         tally.borrow_mut().expect_writes(spool.keys - spool.deletes);
-        tally.borrow_mut().undo.history_id.clone_from(&self.limits.history_id);
+        if !options.is_dry_run && !tally.borrow().may_have_changed() {
+            self.session.start_now().await?;
+            let undo = &mut tally.borrow_mut().undo;
+            undo.start = Some(self.session.command.start);
+            undo.history_id.clone_from(&self.limits.history_id);
+        }
+
         // Another spool may have keys that this listing lacks.
         let mut lifetimes = mem::take(&mut self.lifetimes);
         let Destination { session, limits, .. } = &*self;

@@ -252,7 +252,7 @@ fn check_whole(
     for command in
         changes.commands.iter().filter(|command| command.each().any(|step| versions.overlaps(&step)))
     {
-        if changes.first > command.start.saturating_add(1) {
+        if command.may_be_cut(changes.first) {
             return Err(CliError::Failed(format!(
                 "these are steps of a command that began after version {}, and the key history only begins at version \
                  {}, so it may lack the first ones; nothing was written\n\

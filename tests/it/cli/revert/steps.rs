@@ -66,10 +66,28 @@ fn a_command_that_has_outgrown_the_history_offers_no_undo() {
     let said = remarks(node, &PRUNE, yaml(&numbered("k", 80)));
     assert!(said.contains("only a backup can undo this") && !said.contains("to undo:"), "{said}");
     fails(node, &["revert", "--change", &newest_version(node)], "", (1, "may lack the first ones"));
+    assert!(remarks(node, &["history", "--limit=1"], "").contains("began before the key history"));
 
     let mut delete = quorate(&["delete", "--prefix", "d/"], &[("QUORATE_URL", &node.url())]);
     let shown = Terminal::run(&mut delete, 80).wait_for("deleted 80 keys");
     assert!(shown.starts_with("only a backup can undo this"), "{shown}");
+}
+
+#[test]
+fn a_command_starts_when_its_input_has_ended() {
+    let cluster = Cluster::start(1, 1, &[("KEY_HISTORY_BYTES", "4KiB")]);
+    let node = &cluster.nodes[0];
+    let mut command = quorate(&["import", "-"], &[("QUORATE_URL", &node.url())]);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+
+    // More than a pipe holds, so the command has asked for the version, and reads.
+    let mut input = child.stdin.take().unwrap();
+    input.write_all(format!("slow=1{}", "\n".repeat(1 << 20)).as_bytes()).unwrap();
+    done(node, &["import", "-"], &lines(&numbered("other/", 80)));
+    drop(input);
+    assert!(child.wait().unwrap().success());
+
+    assert_eq!(done(node, &["revert", "--change", &newest_version(node)], ""), "reverted 1 key\n");
 }
 
 #[test]
