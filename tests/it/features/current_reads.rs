@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::support::command::run;
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, TOKEN};
+use crate::support::processes::{Cluster, Process, TOKEN, until};
 use crate::support::raw::exchange;
 
 #[test]
@@ -12,6 +12,7 @@ fn a_raft_member_that_is_cut_off_serves_only_local_reads() {
     let members = Members::started(3, &[("READ_TIMEOUT", "200ms")]);
     let node = &members.nodes[(members.leader() + 1) % 3];
     let version = node.write("", "k", 1);
+    until("it has applied the write", || node.data()?.get("k").map(drop).ok_or_else(String::new));
     members.nodes.iter().filter(|other| other.pid() != node.pid()).for_each(Process::freeze);
 
     for target in ["/read?key=k&", "/kv/k?", "/data?"] {
