@@ -124,7 +124,8 @@ fn address(cluster: &Cluster, node: usize) -> String {
 
 /// Starts three members after a mistake in their settings, and gives each the settings that it names.
 fn correct_addresses(named: [bool; 2], mistake: impl Fn(&mut Members, usize)) {
-    let mut members = Members::new(3, &[("EXPECT_NODES", "3"), ("CLUSTER_TOKEN", TOKEN)]);
+    let mut members =
+        Members::new(3, &[("EXPECT_NODES", "3"), ("CLUSTER_TOKEN", TOKEN), ("ALLOW_ANONYMOUS", "1")]);
     (0..3).for_each(|node| mistake(&mut members, node));
     let addresses = [0, 1, 2].map(|node| address(&members, node));
     members.nodes.iter_mut().for_each(|node| node.set("PEERS", &addresses.join(",")));
@@ -183,6 +184,7 @@ fn followers_on_loopback_and_their_leader_name_the_setting() {
     says(&cluster.nodes[0], "/message", "check its HOST");
     for node in &mut cluster.nodes[1..] {
         let advice = says(node, "/writes/advice", "HOST=");
+        node.set("ALLOW_ANONYMOUS", "1");
         restart_with(node, "HOST", between(&advice, "HOST=", " "));
     }
     cluster.nodes[0].write_eventually("k", [1]);
