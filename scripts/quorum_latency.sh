@@ -187,14 +187,14 @@ if [[ " $* " != *" --durability"* ]]; then set -- --durability memory "$@"; fi
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
-# In /data, which is empty: the image's own working directory has a link that would be copied with the report.
-docker run --name "$bench" --network "$network" --workdir /data "${options[@]}" "$image" bench \
-  --leader "$scheme://leader:5000" --report . --omit-report-path "$@" || status=$?
+# The report gets a directory of its own: the image's has a link, and the leader's volumes may be here, read-only.
+docker run --name "$bench" --network "$network" --workdir /home/nonroot "${options[@]}" "$image" bench \
+  --leader "$scheme://leader:5000" --report report --omit-report-path "$@" || status=$?
 # In the container, because the directory may hold the report of an earlier run.
-if ! docker cp "$bench:/data/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
+if ! docker cp "$bench:/home/nonroot/report/results.json" - 2>/dev/null | grep -a '"quorum":' >/dev/null; then
   echo "nothing was measured, so there is no new report" >&2
   exit 1
 fi
-docker cp "$bench:/data/." "$folder" >/dev/null
+docker cp "$bench:/home/nonroot/report/." "$folder" >/dev/null
 echo "report: $folder/report.html"
 [ "$status" -eq 0 ]
