@@ -216,16 +216,15 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
     let opened = place.open(filter.clone(), listing.as_ref().map(Listing::at).or(after)).map_err(
         |purged| match after.and_then(|after| watches.resume_from(&filter, after)) {
             Some(version) if version >= floor => ApiError::from(purged).with("resume_from", version),
+            // The store was replaced while the listing waited. A 410 would ask for the very same request.
+            _ if is_initial => replaced(),
             _ => purged.into(),
         },
     )?;
     let mut watch = Watch::new(opened, caller, history_id.clone(), bytes_as);
     // From here on, the watch ends with its history.
     if api.replication.history_id() != history_id {
-        return Err(ApiError::unavailable(
-            Reason::Incomplete,
-            "this node's data was replaced just now: try again",
-        ));
+        return Err(replaced());
     }
     let mut doubt = None;
     if let Some(after) = after {
@@ -244,6 +243,10 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
     let events = events.take_until(doubt.map_or_else(|| Either::Left(pending()), Either::Right));
     let events = stream::iter([Bytes::from(preamble)]).chain(events).take_until(api.tasks.stopping());
     Ok(with_history(event_source::response(events), history_id.as_deref()))
+}
+
+fn replaced() -> ApiError {
+    ApiError::unavailable(Reason::Incomplete, "this node's data was replaced just now: try again")
 }
 
 /// The changes that a request asks for.

@@ -300,3 +300,30 @@ fn a_position_that_cannot_be_checked_at_once_is_checked_later() {
     assert_eq!(events.next(), None);
     expect_gone(follower, version + 9);
 }
+
+/// Keeps out a 410 that tells a watch with `initial=true` to watch with `initial=true`.
+#[test]
+fn a_listing_that_waits_through_a_leaders_restart_is_told_to_try_again() {
+    let mut cluster = Cluster::start(
+        2,
+        2,
+        &[("WRITE_TIMEOUT", "100ms"), ("READ_TIMEOUT", "30s"), ("MAX_MISSED_HEARTBEATS", "100")],
+    );
+    cluster.nodes[2].freeze();
+    assert_eq!(cluster.nodes[0].try_write("", "k", 1).status, 504);
+    let follower = &cluster.nodes[1];
+    until("it holds a write that is not final", || {
+        follower.data()?.get("k").map(drop).ok_or_else(String::new)
+    });
+
+    let mut watch = TcpStream::connect(follower.addr()).unwrap();
+    watch.write_all(b"GET /watch?initial=true HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+    until("it waits", || (follower.metric("quorate_watches") == 1.0).then_some(()).ok_or_else(String::new));
+    cluster.kill(&[0]);
+    cluster.nodes[2].thaw();
+    cluster.restart(&[0]);
+
+    let mut status = [0; 12];
+    watch.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 503");
+}
