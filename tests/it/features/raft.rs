@@ -247,21 +247,23 @@ fn members_that_all_start_again_show_nothing_older_than_before() {
         members.restart(&all);
         for node in &all {
             let (mut incomplete, mut answers) = (0, 0);
-            until("it shows it again", || match members.nodes[*node].get("/read?key=k")? {
-                Answer { status: 200, body } => {
-                    assert_eq!(body["value"], json!([last]));
-                    answers += 1;
-                    if answers > 20 { Ok(()) } else { Err(String::new()) }
+            until("it shows it again", || {
+                match members.nodes[*node].get("/read?key=k&consistency=local")? {
+                    Answer { status: 200, body } => {
+                        assert_eq!(body["value"], json!([last]));
+                        answers += 1;
+                        if answers > 20 { Ok(()) } else { Err(String::new()) }
+                    }
+                    Answer { status: 503, body } => {
+                        assert_eq!(
+                            (&body["error"], &body["reason"]),
+                            (&json!("unavailable"), &json!("incomplete"))
+                        );
+                        incomplete += 1;
+                        Err(format!("incomplete {incomplete} times"))
+                    }
+                    answer => panic!("{answer:?}"),
                 }
-                Answer { status: 503, body } => {
-                    assert_eq!(
-                        (&body["error"], &body["reason"]),
-                        (&json!("unavailable"), &json!("incomplete"))
-                    );
-                    incomplete += 1;
-                    Err(format!("incomplete {incomplete} times"))
-                }
-                answer => panic!("{answer:?}"),
             });
         }
     }
