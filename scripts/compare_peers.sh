@@ -5,13 +5,15 @@
 #   scripts/compare_peers.sh page --pgo BINARY       the same, with the binary of scripts/pgo.sh too: about an hour
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh page --rows disks --peers quorate,valkey   the default write, and Valkey's WAITAOF
-#   scripts/compare_peers.sh page --peers quorate,raft       neither Valkey nor etcd, so nothing is installed
+#   scripts/compare_peers.sh page --rows programs    the client libraries and the command: about three minutes
+#   scripts/compare_peers.sh page --peers quorate,raft       neither Valkey nor etcd, so neither is installed
 #   scripts/measure.sh page --help                   builds the measuring program, and lists all its options
 #
 # Installs the systems that are to be measured and are missing. Valkey (with micromamba) and the etcd of Debian
 # unstable go into the target directory. If that etcd does not run here, the system's is installed with apt-get,
-# without letting its service start, and stays installed. VALKEY_BIN and ETCD_BIN name other servers. Builds,
-# measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
+# without letting its service start, and stays installed. VALKEY_BIN and ETCD_BIN name other servers.
+# The Python client and redis-py go into a venv in the target directory, unless PYTHON_BIN names a Python with both.
+# Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"
@@ -22,13 +24,13 @@ if [ "${1:-}" != page ]; then
     exit 2
 fi
 
-# wants SYSTEM OPTIONS: whether this run measures that system.
+# wants --peers|--rows NAME OPTIONS: whether this run measures that system or section.
 wants() {
-    local system=$1
-    shift
+    local option=$1 name=$2
+    shift 2
     case " $* " in
         *" --list "*) false ;;
-        *" --peers"*) case " $* " in *"$system"*) true ;; *) false ;; esac ;;
+        *" $option"*) case " $* " in *"$name"*) true ;; *) false ;; esac ;;
         *) true ;;
     esac
 }
@@ -53,7 +55,7 @@ install() {
 
 valkey_version=9.1.0
 valkey=${CARGO_TARGET_DIR:-target}/valkey
-if wants valkey "$@" && [ -z "${VALKEY_BIN:-}" ] &&
+if wants --peers valkey "$@" && [ -z "${VALKEY_BIN:-}" ] &&
     [[ $("$valkey/bin/valkey-server" --version 2>/dev/null) != *"v=$valkey_version "* ]]; then
     if command -v micromamba >/dev/null; then
         micromamba create --quiet --yes --prefix "$(realpath --canonicalize-missing "$valkey")" \
@@ -74,18 +76,27 @@ unpack_etcd() (
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p) &&
         cd "$lists" && mkdir --parents lists/partial "$1" &&
         echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror unstable main" >sources.list &&
-        "${apt[@]}" update && "${apt[@]}" download etcd-server && dpkg-deb --extract etcd-server_*.deb "$1"
+        "${apt[@]}" update && "${apt[@]}" download etcd-server etcd-client &&
+        dpkg-deb --extract etcd-server_*.deb "$1" && dpkg-deb --extract etcd-client_*.deb "$1"
 )
 
 etcd=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/etcd")
-if wants etcd "$@" && [ -z "${ETCD_BIN:-}" ] && ! "$etcd/usr/bin/etcd" --version &>/dev/null &&
-    ! { unpack_etcd "$etcd" && "$etcd/usr/bin/etcd" --version >/dev/null; }; then
+etcd_runs() { "$etcd/usr/bin/etcd" --version && "$etcd/usr/bin/etcdctl" version; } &>/dev/null
+if wants --peers etcd "$@" && [ -z "${ETCD_BIN:-}" ] && ! etcd_runs && ! { unpack_etcd "$etcd" && etcd_runs; }; then
     echo "the etcd of Debian unstable is not available here: this system's takes its place" >&2
     rm -f "$etcd/usr/bin/etcd"
 fi
 
-if wants etcd "$@" && [ ! -x "$etcd/usr/bin/etcd" ] && ! command -v "${ETCD_BIN:-etcd}" >/dev/null; then
+if wants --peers etcd "$@" && [ ! -x "$etcd/usr/bin/etcd" ] && [ -z "${ETCD_BIN:-}" ] && ! hash etcd etcdctl 2>/dev/null; then
     # In a shell of its own, so that what it does at its end is done before the measuring begins.
-    (install etcd-server)
+    (install etcd-server etcd-client)
+fi
+
+if wants --rows programs "$@" && [ -z "${PYTHON_BIN:-}" ]; then
+    venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/programs")
+    [ -x "$venv/bin/pip" ] || python3 -m venv "$venv"
+    # pip installs a directory anew each time, so the client is that of the checkout.
+    "$venv/bin/pip" install --quiet --disable-pip-version-check ./clients/python redis==8.2.1 hiredis==3.5.0
+    export PYTHON_BIN=$venv/bin/python
 fi
 exec scripts/measure.sh "$@"

@@ -44,6 +44,8 @@ part_python() {
   select_files '*.py' '*.pyi'
   "$tools/bin/ruff" check --no-cache "${files[@]}"
   "$tools/bin/ruff" format --no-cache --diff "${files[@]}"
+  # The measuring kit compares the client with redis-py.
+  wheel redis==8.2.1
   select_files '*.py' ':!tests/' ':!*/tests/*'
   # Imported files give their types, but get no report of their own: they may be exempt.
   "$tools/bin/mypy" --strict --follow-imports=silent --cache-dir "$target/mypy" "${files[@]}"

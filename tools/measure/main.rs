@@ -15,6 +15,7 @@
 //!  watches    the memory of idle watches
 //!  crowds     what a small write notices of thousands of clients
 //!  scale      a million keys: memory and restarts
+//!  programs   calls of the client libraries and the command
 //! ```
 //!
 //! The load, the clocks and the tables are those of `quorate bench`.
@@ -25,6 +26,7 @@ mod failover;
 mod grpc;
 mod page;
 mod peers;
+mod programs;
 mod report;
 mod requests;
 mod rolling;
@@ -40,10 +42,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
+use nix::sys::time::TimeValLike;
 use quorate::bench::cost;
 use quorate::bench::load::{LoadFigures, LoadPhase, LoadWatch, RunLength};
 use quorate::bench::machine::MachineInfo;
+use quorate::bench::report::numbers::figure as number;
 
 use peers::{Cluster, Peer, Programs};
 use report::{FOREIGN_CORES_MAX, Line};
@@ -82,7 +86,7 @@ struct Args {
     /// Page: the number of keys whose memory is measured
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// How often everything is measured (page: 7, but memory and predictions twice at most)
+    /// How often everything is measured (page: 7, but at most 3 for programs, and 2 for memory and predictions)
     #[arg(long, default_value_t = 3, default_value_if("mode", "page", "7"))]
     repetitions: usize,
     /// Page: the measured time of each run
@@ -100,12 +104,15 @@ struct Args {
     /// Another binary of this project
     #[arg(long)]
     quorate: Option<PathBuf>,
-    /// The Valkey server
+    /// The Valkey server, with valkey-cli in the same directory
     #[arg(long, env = "VALKEY_BIN", default_value = "valkey-server")]
     valkey: PathBuf,
-    /// The etcd server
+    /// The etcd server, with etcdctl in the same directory
     #[arg(long, env = "ETCD_BIN", default_value = "etcd")]
     etcd: PathBuf,
+    /// Page: a Python that has the client of this project, redis and hiredis
+    #[arg(long, env = "PYTHON_BIN", default_value = "python3")]
+    python: PathBuf,
     /// A second binary of this project: both are measured in turn. Its figures are only printed
     #[arg(long)]
     against: Option<PathBuf>,
@@ -220,13 +227,18 @@ fn programs(args: &Args) -> Result<Programs, String> {
         valkey: args.valkey.clone(),
         etcd: args.etcd.clone(),
         etcd_flags: &[],
+        python: args.python.clone(),
         data: folder.to_owned(),
         settings: args.settings.clone(),
     })
 }
 
-/// Measures these rows. Returns the measurements, and how many failed.
-fn measure_all(args: &Args, rows: &[Row]) -> Result<(Vec<Line>, usize), String> {
+/// Measures these rows, with the systems taking turns. Returns the measurements, and how many failed.
+fn measure_all<W>(
+    args: &Args,
+    rows: &[Row<W>],
+    mut measure: impl FnMut(Peer, &W, &Programs) -> Result<Figures, String>,
+) -> Result<(Vec<Line>, usize), String> {
     let mut builds = vec![(args.commit.as_str(), programs(args)?)];
     if let Some(quorate) = &args.against {
         builds.push((OTHER_BUILD, Programs { quorate: quorate.clone(), ..programs(args)? }));
@@ -249,7 +261,7 @@ fn measure_all(args: &Args, rows: &[Row]) -> Result<(Vec<Line>, usize), String> 
             for (peer, (commit, programs)) in in_turn {
                 let about = format!("{repetition} {:<22} {peer:<9} {commit}", row.title);
                 for _ in 0..TRIES {
-                    let figures = match measure(*peer, &row.work, programs, args) {
+                    let figures = match measure(*peer, &row.work, programs) {
                         Ok(figures) => figures,
                         // The others are still worth measuring.
                         Err(error) => {
@@ -281,10 +293,13 @@ fn allow_files() -> nix::Result<()> {
 fn in_short(figures: &Figures) -> String {
     let Figures { per_second, p50_us, p99_us, nodes_cpu_us, foreign_cores, errors, .. } = figures;
     let error = figures.first_error.as_deref().unwrap_or_default();
-    format!(
-        "{per_second:>8.0}/s  p50 {p50_us:>6.0} µs  p99 {p99_us:>6.0} µs  CPU {nodes_cpu_us:>6.1} µs  \
-         others {foreign_cores:.2}  errors {errors} {error}"
-    )
+
+    let mut text = format!("{:>8}/s", number(*per_second));
+    // The calls of programs have only a rate.
+    if *p50_us > 0.0 {
+        text += &format!("  p50 {p50_us:>6.0} µs  p99 {p99_us:>6.0} µs  CPU {nodes_cpu_us:>6.1} µs");
+    }
+    format!("{text}  others {foreign_cores:.2}  errors {errors} {error}")
 }
 
 /// Runs a phase of a load, over connections that stay open from phase to phase.
@@ -323,8 +338,6 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
     let operations = seen.latency.count();
     let latency =
         seen.latency.summary().ok_or_else(|| format!("no success: {:?}", seen.errors.describe()))?;
-    let own = (after.nodes + after.process) - (before.nodes + before.process);
-    let wall = (after.at - before.at).as_secs_f64();
     let per_second = match work.disks {
         // Once the load ends, Valkey's last `WAITAOF`s wait up to a second. So the requests then in flight and their time do not count.
         Disks::Synced => operations.saturating_sub(work.clients as u64) as f64 / args.seconds,
@@ -337,7 +350,7 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
         errors: seen.errors.count(),
         first_error: seen.errors.describe(),
         nodes_cpu_us: (after.nodes - before.nodes).as_secs_f64() * 1e6 / operations as f64,
-        foreign_cores: ((after.machine - before.machine).as_secs_f64() - own.as_secs_f64()) / wall,
+        foreign_cores: after.foreign_cores_since(&before),
     })
 }
 
@@ -345,7 +358,7 @@ fn measure(peer: Peer, work: &Work, programs: &Programs, args: &Args) -> Result<
 struct Clocks {
     at: Instant,
     nodes: Duration,
-    /// This process: the load.
+    /// The load: this process, and its children that have ended.
     process: Duration,
     /// All that the machine's processors did, or that was taken from them by other machines.
     machine: Duration,
@@ -355,7 +368,18 @@ impl Clocks {
     fn read(cluster: &Cluster) -> Result<Clocks, String> {
         let nodes = cluster.cpu()?;
         let stat = fs::read_to_string("/proc/stat").map_err(|error| format!("/proc/stat: {error}"))?;
-        Ok(Clocks { at: Instant::now(), nodes, process: cost::own_cpu(), machine: busy(&stat) })
+
+        let children = getrusage(UsageWho::RUSAGE_CHILDREN).map_err(|error| format!("getrusage: {error}"))?;
+        let children_us = (children.user_time() + children.system_time()).num_microseconds();
+        let process = cost::own_cpu() + Duration::from_micros(children_us as u64);
+        Ok(Clocks { at: Instant::now(), nodes, process, machine: busy(&stat) })
+    }
+
+    /// The processors that everybody else has used since then.
+    fn foreign_cores_since(&self, before: &Clocks) -> f64 {
+        let own = (self.nodes + self.process).saturating_sub(before.nodes + before.process);
+        let machine = self.machine - before.machine;
+        (machine.as_secs_f64() - own.as_secs_f64()) / (self.at - before.at).as_secs_f64()
     }
 }
 

@@ -22,12 +22,13 @@ const LONG_RUNS_MAX: usize = 2;
 const CHART: &str = "latency.svg";
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 12] = [
+const SECTIONS: [(&str, Section); 13] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::QUORUM)),
     ("disks", |args, _| compare(args, rows::DISKS)),
     ("raft mode", |args, _| compare(args, rows::RAFT)),
+    ("programs", crate::programs::section),
     ("elections", |args, programs| failover::table(programs, &args.peers, args.repetitions * 3 / 2)),
     ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("crowds", |args, programs| crowds::table(programs, &args.peers, args.repetitions.min(LONG_RUNS_MAX))),
@@ -38,7 +39,7 @@ const SECTIONS: [(&str, Section); 12] = [
 ];
 /// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
 /// with the other systems.
-const NOT_REPEATED: [&str; 4] = ["setup", "quorum mode", "disks", "raft mode"];
+const NOT_REPEATED: [&str; 5] = ["setup", "quorum mode", "disks", "raft mode", "programs"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
@@ -164,7 +165,8 @@ fn quorums(args: &Args, programs: &Programs) -> Result<String, String> {
 }
 
 fn compare(args: &Args, rows: &[Row]) -> Result<String, String> {
-    let (lines, failed) = crate::measure_all(args, rows)?;
+    let (lines, failed) =
+        crate::measure_all(args, rows, |peer, work, programs| crate::measure(peer, work, programs, args))?;
     let (other, lines): (Vec<Line>, Vec<Line>) =
         lines.into_iter().partition(|line| line.commit == OTHER_BUILD);
 
@@ -174,7 +176,7 @@ fn compare(args: &Args, rows: &[Row]) -> Result<String, String> {
     } else if !other.is_empty() {
         println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(rows, None, &lines, &other));
     }
-    if failed == 0 { Ok(text) } else { Err(format!("{failed} measurements failed. The others:\n{text}")) }
+    report::unless_failed(failed, text)
 }
 
 /// The systems whose memory is measured. Not etcd: filling it takes longer than all the others together.

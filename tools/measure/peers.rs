@@ -30,7 +30,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 const STARTS: usize = 3;
 
 /// A system that is measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Peer {
     /// This project.
     Quorate,
@@ -80,6 +80,7 @@ pub(super) struct Programs {
     pub valkey: PathBuf,
     pub etcd: PathBuf,
     pub etcd_flags: &'static [&'static str],
+    pub python: PathBuf,
     /// Where folders for nodes' data are made: on a disk, not in memory.
     pub data: PathBuf,
     pub settings: Vec<(String, String)>,

@@ -27,9 +27,8 @@ pub(super) struct Line {
 }
 
 /// All that was measured of one row on one system, without what was disturbed.
-fn of_one<'a>(lines: &[&'a Line], row: &Row, peer: Peer) -> Vec<&'a Figures> {
-    let own =
-        lines.iter().filter(|line| line.row == row.title && line.peer == peer).map(|line| &line.figures);
+pub(super) fn of_one<'a>(lines: &'a [Line], title: &str, peer: Peer) -> Vec<&'a Figures> {
+    let own = lines.iter().filter(|line| line.row == title && line.peer == peer).map(|line| &line.figures);
     let (quiet, disturbed): (Vec<_>, Vec<_>) = own.partition(|f| f.foreign_cores <= FOREIGN_CORES_MAX);
     if quiet.is_empty() { disturbed } else { quiet }
 }
@@ -61,9 +60,8 @@ pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
     let ratios = ratios(rows, None, lines, &theirs);
     let head = ["work", "system", "operations/s", "p50 µs", "p99 µs", "CPU µs"];
     let mut table = vec![head.map(str::to_owned).to_vec()];
-    let lines: Vec<&Line> = lines.iter().collect();
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
-        let own = of_one(&lines, row, peer);
+        let own = of_one(lines, row.title, peer);
         if own.is_empty() {
             continue;
         }
@@ -91,18 +89,10 @@ pub(super) fn ratios(rows: &[Row], build: Option<&str>, ours: &[Line], theirs: &
     let mut table = vec![["work", "ratio", "operations/s", "p50", "CPU"].map(str::to_owned).to_vec()];
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
         let Some(&own) = row.peers.iter().find(|peer| peer.is_own()) else { continue };
-        let (ours, theirs) = (by_repetition(ours, row, own), by_repetition(theirs, row, peer));
-        let pairs = ours.iter().filter_map(|(repetition, ours)| Some([*ours, *theirs.get(repetition)?]));
-        let (quiet, disturbed): (Vec<[&Figures; 2]>, Vec<_>) =
-            pairs.partition(|pair| pair.iter().all(|run| run.foreign_cores <= FOREIGN_CORES_MAX));
-        let (pairs, mark) = if quiet.is_empty() { (disturbed, "*") } else { (quiet, "") };
-        let cell = |get: fn(&Figures) -> f64| {
-            let [median, min, max] = spread(pairs.iter().map(|[ours, theirs]| get(ours) / get(theirs)))?;
-            let verdict = if (min..=max).contains(&1.0) { ", no clear difference" } else { "" };
-            Some(format!("{median:.2} ({min:.2}–{max:.2}){verdict}"))
-        };
+        let pairs = Pairs::of(row.title, (ours, own), (theirs, peer));
+        let mark = pairs.mark;
         if let [Some(rate), Some(p50), Some(cpu)] =
-            [cell(|f| f.per_second), cell(|f| f.p50_us), cell(|f| f.nodes_cpu_us)]
+            [pairs.ratio(|f| f.per_second), pairs.ratio(|f| f.p50_us), pairs.ratio(|f| f.nodes_cpu_us)]
         {
             let name = build.map_or_else(|| own.to_string(), str::to_owned);
             table.push(vec![row.title.to_owned(), format!("{name} ÷ {peer}{mark}"), rate, p50, cpu]);
@@ -111,9 +101,41 @@ pub(super) fn ratios(rows: &[Row], build: Option<&str>, ours: &[Line], theirs: &
     if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
 }
 
+/// Our run and theirs of each repetition of one row, without the pairs that were disturbed.
+pub(super) struct Pairs<'a> {
+    runs: Vec<[&'a Figures; 2]>,
+    /// A star if all were disturbed, and so are kept.
+    pub mark: &'static str,
+}
+
+/// Measurements, and the system among them that is meant.
+type Side<'a> = (&'a [Line], Peer);
+
+impl<'a> Pairs<'a> {
+    pub(super) fn of(title: &str, ours: Side<'a>, theirs: Side<'a>) -> Pairs<'a> {
+        let [ours, theirs] = [ours, theirs].map(|(lines, peer)| by_repetition(lines, title, peer));
+        let pairs = ours.iter().filter_map(|(repetition, ours)| Some([*ours, *theirs.get(repetition)?]));
+        let (quiet, disturbed): (Vec<[&Figures; 2]>, Vec<_>) =
+            pairs.partition(|pair| pair.iter().all(|run| run.foreign_cores <= FOREIGN_CORES_MAX));
+        if quiet.is_empty() { Pairs { runs: disturbed, mark: "*" } } else { Pairs { runs: quiet, mark: "" } }
+    }
+
+    /// Our figure divided by theirs, with its spread. `None` without any pair.
+    pub(super) fn ratio(&self, get: fn(&Figures) -> f64) -> Option<String> {
+        let [median, min, max] = spread(self.runs.iter().map(|[ours, theirs]| get(ours) / get(theirs)))?;
+        let verdict = if (min..=max).contains(&1.0) { ", no clear difference" } else { "" };
+        Some(format!("{median:.2} ({min:.2}–{max:.2}){verdict}"))
+    }
+}
+
+/// A section's text, or an error that includes it if any of its measurements failed.
+pub(super) fn unless_failed(failed: usize, text: String) -> Result<String, String> {
+    if failed == 0 { Ok(text) } else { Err(format!("{failed} measurements failed. The others:\n{text}")) }
+}
+
 /// The last run of each repetition: one before it was disturbed.
-fn by_repetition<'a>(lines: &'a [Line], row: &Row, peer: Peer) -> BTreeMap<usize, &'a Figures> {
-    let own = lines.iter().filter(|line| line.row == row.title && line.peer == peer);
+fn by_repetition<'a>(lines: &'a [Line], title: &str, peer: Peer) -> BTreeMap<usize, &'a Figures> {
+    let own = lines.iter().filter(|line| line.row == title && line.peer == peer);
     own.map(|line| (line.repetition, &line.figures)).collect()
 }
 

@@ -41,7 +41,7 @@ pub(super) fn load(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<
 pub(super) fn write_all(peer: Peer, work: &Work, keys: Range<u64>) -> (&'static str, String) {
     let workload = Workload::new(work.keys, work.value_bytes, 1, 1);
     let list = |write: &dyn Fn(u64) -> String| keys.clone().map(write).collect::<Vec<_>>().join(",");
-    if peer == Peer::Etcd {
+    if peer.is_etcd() {
         let (digits, value_bytes) = etcd_sizes(work, &workload);
         let value = "x".repeat(value_bytes);
         let puts =
@@ -60,6 +60,12 @@ pub(super) fn set_all(work: &Work, keys: Range<u64>) -> String {
     let value = "x".repeat(work.value_bytes);
     let pairs: String = keys.map(|key| format!(" {KEY_PREFIX}{key:0digits$} {value}")).collect();
     format!("MSET{pairs}\r\nQUIT\r\n")
+}
+
+/// A command in Valkey's protocol.
+pub(super) fn resp(words: &[&str]) -> String {
+    let strings: String = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+    format!("*{}\r\n{strings}", words.len())
 }
 
 /// The digits of a key and the characters of a value, as base64.

@@ -73,10 +73,10 @@ impl Work {
 }
 
 /// One line of work.
-pub(super) struct Row {
+pub(super) struct Row<W = Work> {
     /// Unique within its table.
     pub title: &'static str,
-    pub work: Work,
+    pub work: W,
     pub peers: &'static [Peer],
 }
 

@@ -35,9 +35,7 @@ pub(super) struct Footprint {
 /// Fills a new cluster in batches, lets it settle, reads its memory, and restarts it.
 pub(super) fn footprint(peer: Peer, work: Work, programs: &Programs) -> Result<Footprint, String> {
     let work = Work { value_bytes: VALUE_BYTES, ..work };
-    let mut cluster = Cluster::start(peer, &work, programs)?;
-    fill(peer, &work, cluster.leader)?;
-    seconds_until(Instant::now(), || is_idle(&cluster))?;
+    let mut cluster = filled(peer, &work, programs)?;
     let follower = usize::from(cluster.address(0) == cluster.leader);
     let (leader_megabytes, follower_megabytes) = (cluster.leader_megabytes()?, cluster.megabytes(follower)?);
     let killed = Vec::from_iter(if peer.is_durable() || work.disks != Disks::None {
@@ -85,9 +83,12 @@ fn seconds_until(since: Instant, is_done: impl Fn() -> bool) -> Result<f64, Stri
     Ok(since.elapsed().as_secs_f64())
 }
 
-/// Writes all keys, in transactions.
-fn fill(peer: Peer, work: &Work, leader: SocketAddr) -> Result<(), String> {
-    write_rounds(peer, work, leader, 1)
+/// Starts a cluster, writes all keys in transactions, and lets it settle.
+pub(super) fn filled(peer: Peer, work: &Work, programs: &Programs) -> Result<Cluster, String> {
+    let cluster = Cluster::start(peer, work, programs)?;
+    write_rounds(peer, work, cluster.leader, 1)?;
+    seconds_until(Instant::now(), || is_idle(&cluster))?;
+    Ok(cluster)
 }
 
 /// Brings a cluster into its steady state with that many writes, which fill its backlog and its history. etcd
