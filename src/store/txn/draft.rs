@@ -10,7 +10,8 @@ use crate::store::collections::btree::Listed;
 use crate::store::consul::{SessionId, named_holder};
 use crate::store::lease::split_tie;
 use crate::store::{
-    Decided, Entry, Key, LeaseId, RETRY_PREFIX, Skips, Store, Transaction, Version, Versioned, lease_of,
+    Decided, Entry, Key, LeaseId, RETRY_PREFIX, RetryKey, Skips, Store, Transaction, Version, Versioned,
+    lease_of,
 };
 
 /// Keys of one prefix delete, at most. Every node parses and decides them without a pause, which must not cost a leader its heartbeats.
@@ -112,6 +113,11 @@ impl Draft<'_> {
         let is_forgotten =
             held.version <= self.forgotten.1 && key.starts_with(RETRY_PREFIX) && held.change.ttl().is_some();
         (!held.change.is_delete() && !is_forgotten).then_some(held)
+    }
+
+    /// Returns true for a request that has an idempotency record.
+    pub(super) fn remembers(&self, retry: Option<&RetryKey>) -> bool {
+        retry.is_some_and(|retry| self.get(&retry.key()).is_some())
     }
 
     pub(super) fn has_changed(&self, key: &str) -> bool {

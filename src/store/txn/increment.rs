@@ -2,8 +2,6 @@
 //!
 //! The read puts the new value into the outcome, and so into the idempotency record.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use super::{Transaction, TransactionOp};
@@ -24,22 +22,12 @@ pub struct Increment {
 }
 
 impl Increment {
-    /// Returns true if the key's time is over, although it is not deleted yet.
-    pub(super) fn is_overdue(&self, draft: &Draft<'_>, time_left: &dyn Fn(&str) -> Option<Duration>) -> bool {
-        !draft.has_changed(&self.key) && time_left(&self.key) == Some(Duration::ZERO)
-    }
-
     /// Fails for a value that is no integer, and for an overflow.
-    pub(super) fn resolve(
-        &self,
-        draft: &Draft<'_>,
-        time_left: &dyn Fn(&str) -> Option<Duration>,
-    ) -> Result<Transaction, String> {
+    pub(super) fn resolve(&self, draft: &Draft<'_>) -> Result<Transaction, String> {
         let Increment { key, by, ttl, retry } = self;
 
         // A retry gets its remembered outcome, whatever the key holds by now.
-        let is_replayed = retry.as_ref().is_some_and(|retry| draft.get(&retry.key()).is_some());
-        let held = if is_replayed || self.is_overdue(draft, time_left) { None } else { draft.get(key) };
+        let held = draft.get(key).filter(|_| !draft.remembers(retry.as_ref()));
 
         let old: i64 = match held.as_ref().and_then(|held| held.change.value()) {
             None => 0,

@@ -4,7 +4,6 @@
 //! and followers see ordinary transactions only.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -71,16 +70,6 @@ impl Intent {
         }
     }
 
-    /// The intent to resolve now. A counter whose time is over keeps nothing, and begins anew: its expiry deletes
-    /// only the version that it has seen, so a busy counter would outlive it for ever.
-    pub(crate) fn as_of(&self, draft: &Draft<'_>, time_left: &dyn Fn(&str) -> Option<Duration>) -> &Intent {
-        let is_overdue = self.increment().is_some_and(|increment| increment.is_overdue(draft, time_left));
-        match self {
-            Intent::KeepTtl(_, increment) if is_overdue => increment,
-            _ => self,
-        }
-    }
-
     /// Bytes of its JSON, about.
     pub(crate) fn size_bytes(&self) -> usize {
         PART_OVERHEAD_BYTES
@@ -109,8 +98,11 @@ impl Intent {
         let transaction = match self {
             Intent::DeletePrefix { prefix, retry } => {
                 // A retry gets its remembered outcome, however many keys there are by now.
-                let is_replayed = retry.as_ref().is_some_and(|retry| draft.get(&retry.key()).is_some());
-                let keys = if is_replayed { Vec::new() } else { keys_to_delete(draft, prefix, limits)? };
+                let keys = if draft.remembers(retry.as_ref()) {
+                    Vec::new()
+                } else {
+                    keys_to_delete(draft, prefix, limits)?
+                };
                 let then = keys.into_iter().map(|key| TransactionOp::Change { key, change: Change::DELETE });
                 Transaction { then: then.collect(), retry: retry.clone(), ..Transaction::default() }
             }
@@ -131,11 +123,9 @@ impl Intent {
                 intent.resolve(draft, limits)?.0.decide_bytes(positions, draft)
             }
             Intent::KeepTtl(keys, intent) => {
-                // `as_of` has decided that the keys live, and the clock may have moved on since.
-                let (inner, _) = intent.resolve(draft, GroupLimits { time_left: &|_| None, ..limits })?;
-                keys.resolve(inner, draft, limits.time_left)
+                keys.resolve(intent.resolve(draft, limits)?.0, draft, limits.time_left)
             }
-            Intent::Increment(increment) => increment.resolve(draft, limits.time_left)?,
+            Intent::Increment(increment) => increment.resolve(draft)?,
             Intent::Consul(ops) => {
                 let (transaction, report) = consul::plan(ops, draft, limits);
                 return Ok((transaction, Some(report.into())));

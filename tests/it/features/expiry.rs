@@ -159,9 +159,15 @@ fn a_key_that_is_written_all_the_time_keeps_its_expiry() {
             "if": [{"key": "hits", "exists": true}],
             "then": [{"op": "write", "key": "hits", "value": 1, "keep_ttl": true, "ttl": "1h"}],
         });
-        while post_ok(node, "/txn", &hit)["succeeded"] == true {
-            assert!(begun.elapsed() < Duration::from_secs(30), "it does not expire");
-        }
+        std::thread::scope(|scope| {
+            for _ in 0..16 {
+                scope.spawn(|| {
+                    while post_ok(node, "/txn", &hit)["succeeded"] == true {
+                        assert!(begun.elapsed() < Duration::from_secs(30), "it does not expire");
+                    }
+                });
+            }
+        });
         assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
     });
 }

@@ -83,7 +83,6 @@ impl Shared {
                 }
                 Source::Intent(intent) => {
                     let draft = Draft::new(&self.store, core.version);
-                    let intent = intent.as_of(&draft, &|key| self.expirations.left(key));
                     let (resolved, report) = self.resolve(&draft, intent)?;
                     (self.carry_out(&mut core, &resolved, Some(intent), options, started)?, report)
                 }

@@ -91,7 +91,6 @@ impl Resolver {
         let dedup = self.dedup.get_or_insert_with(|| capacity.reader.dedup());
         let verdict = dedup.judge(write.id, settled, |_| true);
 
-        let intent = intent.as_of(&admission.room.draft, &|key| capacity.reader.expirations.left(key));
         let (transaction, report) = {
             let time_left = &|key: &str| capacity.reader.expirations.left(key);
             let limits = group_limits(&admission.cluster.settings.limits);
