@@ -20,7 +20,6 @@ use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
-use crate::replication::history::Applied;
 use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::{DiskSettings, Environment, LeaderFile, LeaderSettings, Quorum};
 use crate::replication::raft::{self, Raft};
@@ -86,10 +85,15 @@ impl Node {
             }
             _ => Replication::Quorum(start_quorum(&config, &context, restore, &replication_tasks).await?),
         };
-        let store = replication.clone();
+        let (store, tasks, time_limit) =
+            (replication.clone(), connections.clone(), config.limits.read_timeout);
         let loaded_now = move || {
-            let Applied { version, index } = store.applied();
-            Loaded { history_id: store.history_id(), version, index }
+            let loaded = Loaded::default();
+            tasks.spawn_until_stopped(
+                "token floor",
+                http::find_floor(store.clone(), time_limit, loaded.clone()),
+            );
+            loaded
         };
         connections.spawn_until_stopped("security files", security.clone().follow_files(loaded_now));
         connections

@@ -56,6 +56,11 @@ pub(super) fn transaction_of(change: &KeyChange) -> RangeInclusive<u64> {
     change.transaction.clone().unwrap_or(change.version..=change.version)
 }
 
+/// Returns true if a history that begins at `first` may lack steps of a command that began after version `start`.
+pub(super) fn may_be_cut(start: u64, first: u64) -> bool {
+    first > start.saturating_add(1)
+}
+
 /// A response of `/history`.
 pub(super) struct Page {
     pub history: History,
@@ -87,11 +92,6 @@ pub(super) struct Steps {
 impl Steps {
     pub(super) fn each(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u64>> {
         self.steps.iter().map(|(first, last)| *first..=*last)
-    }
-
-    /// Returns true if a history that begins at `first` may have dropped some.
-    pub(super) fn may_be_cut(&self, first: u64) -> bool {
-        first > self.start.saturating_add(1)
     }
 
     pub(super) fn versions(&self) -> Versions {

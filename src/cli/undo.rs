@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::raw::Attempts;
 use tokio::time::timeout;
 
-use super::key_history::Page;
+use super::key_history::{Page, may_be_cut};
 use super::output::{is_stderr_in_use, list, shell_word};
 use super::remote::{NodeRequest, QueryParams, Target};
 use super::versions::Versions;
@@ -69,8 +69,8 @@ impl Undo {
     /// Takes the result of a [`look`].
     pub(super) fn note(&mut self, page: &Page) {
         self.history_id = self.history_id.take().or_else(|| page.node.history_id.clone());
-        let needed = self.start.map(|start| start + 1).or(self.versions.span().map(|span| *span.start()));
-        if needed.is_some_and(|needed| page.history.first > needed) {
+        let start = self.start.or(self.versions.span().map(|span| span.start().saturating_sub(1)));
+        if start.is_some_and(|start| may_be_cut(start, page.history.first)) {
             self.obstacle = Some(page.beginning());
         }
     }

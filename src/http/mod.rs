@@ -39,6 +39,7 @@ mod state;
 mod turns;
 
 pub(crate) use codec::json::{Bounds, check_key, parse_value};
+pub(crate) use middleware::floor::find_floor;
 pub(crate) use router::router;
 pub(crate) use server::serve;
 use state::Api;

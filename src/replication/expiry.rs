@@ -104,6 +104,16 @@ impl Expirations {
         self.0.deadlines.lock().ages().clone()
     }
 
+    /// The highest version whose age is known, or 0.
+    pub(crate) fn newest_aged(&self) -> Version {
+        self.0.deadlines.lock().ages().version_at(Instant::now())
+    }
+
+    /// The age that a version has at least, if that is known.
+    pub(crate) fn min_age(&self, version: Version) -> Option<Duration> {
+        self.0.deadlines.lock().ages().written_by(version).map(|at| at.elapsed())
+    }
+
     /// What the next leader has to know of outages. Nothing while no key expires, because they are not followed then.
     pub(crate) fn graces(&self) -> Option<GraceReport> {
         self.has_keys().then(|| self.0.deadlines.lock().graces.report(Instant::now()))?

@@ -14,7 +14,7 @@ use super::Replication;
 use super::outcome::ReadError;
 use crate::observe::REPEATED;
 use crate::store::{
-    Command, Companion, Entry, Group, KeyChange, Replacement, Store, UndoLog, Version, command_of,
+    Command, Companion, Entry, Group, KeyChange, KeyState, Replacement, Store, UndoLog, Version, command_of,
 };
 use crate::timer::unix_ms;
 
@@ -144,6 +144,18 @@ impl HistoryView {
 }
 
 impl Replication {
+    /// For a change without a time that has replaced a key with a TTL: the age that it has at least.
+    pub(crate) fn min_age(&self, change: &KeyChange) -> Option<Duration> {
+        match (self, &change.before) {
+            (Replication::Raft(raft), KeyState::Stored { ttl: Some(_), .. })
+                if change.applied_unix_ms == 0 =>
+            {
+                raft.min_age(change.version)
+            }
+            _ => None,
+        }
+    }
+
     /// Opens this node's key history, with every change that was acknowledged before. A quorum-mode leader whose
     /// followers are behind shows what is final nevertheless.
     pub(crate) async fn key_history(&self) -> Result<HistoryView, ReadError> {
@@ -154,7 +166,10 @@ impl Replication {
             },
             // No key is empty.
             Replication::Raft(raft) => match self.read("", self.linearizable()).await {
-                Ok(_) | Err(ReadError::KeyNotFound) => Ok(raft.key_history()),
+                Ok(_) | Err(ReadError::KeyNotFound) => {
+                    raft.wait_for_ages().await;
+                    Ok(raft.key_history())
+                }
                 Err(error) => Err(error),
             },
         }

@@ -1,16 +1,24 @@
 //! Where a token's view of the past begins: at the moment when this node first loaded its name.
 //!
+//! A node that lags, or is cut off, gets changes from before that moment later. So the position is taken once it has
+//! caught up.
+//!
 //! Nothing is stored. The names of a start have no record here, because they begin at what the node recovers.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::SetOnce;
 
 use super::tokens::Tokens;
 
-/// How far a node had got when it loaded a name.
-#[derive(Clone, Debug)]
-pub(crate) struct Loaded {
+/// Set once the node has caught up after loading a name.
+pub(crate) type Loaded = Arc<SetOnce<Reached>>;
+
+/// How far a node has got.
+#[derive(Debug)]
+pub(crate) struct Reached {
     /// The history that the numbers belong to.
     pub history_id: Option<String>,
     pub version: u64,

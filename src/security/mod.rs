@@ -42,7 +42,7 @@ use accept::Handshakes;
 pub(crate) use accept::{Accepted, Channel, socket_of};
 pub(crate) use client::ClientTls;
 use floor::AddedNames;
-pub(crate) use floor::Loaded;
+pub(crate) use floor::{Loaded, Reached};
 pub(crate) use issue::{CertificateDirectory, DAYS_DEFAULT, Holder};
 use reload::Reloaded;
 use server::{ForClients, ForPeers, check_separate};

@@ -74,7 +74,7 @@ impl Security {
         self.has_tls() || self.has_auth_file() || !self.0.settings.cluster_token_file.is_empty()
     }
 
-    /// Applies changes of the files, for ever. Ends at once if there are none. `now` tells how far the node is.
+    /// Applies changes of the files, for ever. Ends at once if there are none. `now` finds out how far the cluster is.
     pub(crate) async fn follow_files(self, now: impl Fn() -> Loaded + Clone + Send + 'static) {
         while self.has_files() {
             sleep(READ_INTERVAL).await;

@@ -7,7 +7,8 @@
 //! Such a statement stays true, on any node of the same history. Time in transit or on disk is not counted, which makes keys late and
 //! never early. Of two statements the higher age holds.
 //!
-//! Ages also tell whether the idempotency records that were forgotten are all older than a retry.
+//! Ages also tell whether the idempotency records that were forgotten are all older than a retry, and whether a key that
+//! was deleted would have expired by now.
 
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ impl Ages {
     }
 
     /// A time by which the version had been written, if one is known.
-    pub(super) fn written_by(&self, version: Version) -> Option<Instant> {
+    pub(crate) fn written_by(&self, version: Version) -> Option<Instant> {
         self.marks.get(self.marks.partition_point(|mark| mark.through < version)).map(|mark| mark.at)
     }
 

@@ -90,14 +90,10 @@ impl Deadlines {
             .get(RETRY_FLOOR)
             .filter(|held| !held.change.is_delete() && !store.holds_legacy(RETRY_FLOOR));
         deadlines.floor_version = floor.map_or(0, |floor| floor.version);
-        if deadlines.needs_ages() {
+        if !deadlines.by_key.is_empty() || !deadlines.requests.is_empty() || deadlines.floor_version > 0 {
             deadlines.ages = ages;
         }
         deadlines
-    }
-
-    fn needs_ages(&self) -> bool {
-        !self.by_key.is_empty() || !self.requests.is_empty() || self.floor_version > 0
     }
 
     /// The number of keys that have one, requests not counted.
@@ -115,15 +111,11 @@ impl Deadlines {
             }
             return false;
         }
-        self.clear(&change.key);
-        let Some(ttl) = change.change.ttl() else {
-            if !self.needs_ages() {
-                self.ages = Ages::default();
-            }
-            return false;
-        };
+        if self.clear(&change.key) || change.change.ttl().is_some() {
+            self.ages.note(change.version, now);
+        }
+        let Some(ttl) = change.change.ttl() else { return false };
         let at = now + ttl.duration();
-        self.ages.note(change.version, now);
         self.set(change.key.clone(), Deadline { at, version: change.version, ttl });
         self.next_at() == Some(at)
     }
@@ -162,10 +154,11 @@ impl Deadlines {
         self.by_key.insert(key, deadline);
     }
 
-    fn clear(&mut self, key: &str) {
-        if let Some(Deadline { at, version, .. }) = self.by_key.remove(key) {
-            self.order_of(key).remove(&(at, version));
-        }
+    /// Returns true if the key had a deadline.
+    fn clear(&mut self, key: &str) -> bool {
+        let Some(Deadline { at, version, .. }) = self.by_key.remove(key) else { return false };
+        self.order_of(key).remove(&(at, version));
+        true
     }
 
     /// The time at which a key is due, and its version.
@@ -181,7 +174,7 @@ impl Deadlines {
         }
     }
 
-    /// The ages of the versions that expire, and of the requests that are or were remembered.
+    /// The ages of the versions that expire or have replaced such a one, and of the requests that are or were remembered.
     pub(crate) fn ages(&self) -> &Ages {
         &self.ages
     }

@@ -43,6 +43,9 @@ pub struct KeyChange {
     /// The time at which the node applied it, if the node knows.
     #[serde(default, rename = "applied_unix_ms", deserialize_with = "unix_ms")]
     pub applied: Option<SystemTime>,
+    /// If it does not, and `before` has a TTL: the age that the change has at least.
+    #[serde(default, rename = "min_age_ms", deserialize_with = "milliseconds")]
+    pub min_age: Option<Duration>,
 }
 
 /// A key that exists.

@@ -12,7 +12,7 @@ use quorate_client::{KeyChange, KeyState};
 use crate::cli::CliError;
 use crate::cli::bulk::Session;
 use crate::cli::difference::{excerpt, excerpts, unified};
-use crate::cli::key_history::{PAGE_CHANGES, Page, Selection};
+use crate::cli::key_history::{PAGE_CHANGES, Page, Selection, may_be_cut};
 use crate::cli::output::{print, remark, shown_json, shown_key, table};
 use crate::cli::remote::Target;
 use crate::cli::versions::shown_range;
@@ -63,7 +63,7 @@ pub(crate) async fn history(args: HistoryArgs) -> Result<(), CliError> {
     print(&listing(&changes, now, args.diff))?;
     for command in commands.iter().rev() {
         let (count, versions) = (command.each().len(), command.versions());
-        if command.may_be_cut(page.history.first) {
+        if may_be_cut(command.start, page.history.first) {
             remark(&format!(
                 "the versions {versions} are of a command that began before the key history does"
             ));

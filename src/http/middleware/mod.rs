@@ -6,6 +6,6 @@ pub(crate) mod auth;
 pub(crate) mod caller;
 pub(crate) mod cors;
 pub(crate) mod delayed;
-mod floor;
+pub(super) mod floor;
 pub(crate) mod gate;
 pub(crate) mod hosts;

@@ -104,12 +104,14 @@ fn check_restart(cluster: &mut Cluster) {
 
     // With the allowance for its transit, it counts as sent before the restart.
     let first_sent = Instant::now();
+    check_applied(&cluster.nodes[0], first_sent);
+}
+
+fn check_applied(node: &Process, first_sent: Instant) {
     until("the retry is applied", || {
-        let age = first_sent.elapsed();
-        match retry(&cluster.nodes[0], "through", &age.as_millis().to_string()) {
-            response if response.status == 200 => Ok(()),
-            response => Err(response.body),
-        }
+        let response = retry(node, "through", &first_sent.elapsed().as_millis().to_string());
+        assert!(!response.body.contains("older than"), "{response:?}");
+        if response.status == 200 { Ok(()) } else { Err(response.body) }
     });
 }
 
@@ -140,10 +142,5 @@ fn a_replaced_member_learns_the_age_of_records_that_have_all_expired() {
     members.nodes[other].set("PEERS", &peers);
     members.restart(&[other]);
     members.nodes[other].wait_ready();
-    until("the retry is applied", || {
-        match retry(&members.nodes[other], "through", &first_sent.elapsed().as_millis().to_string()) {
-            response if response.status == 200 => Ok(()),
-            response => Err(response.body),
-        }
-    });
+    check_applied(&members.nodes[other], first_sent);
 }

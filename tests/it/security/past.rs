@@ -56,6 +56,7 @@ fn a_new_token_sees_only_what_follows_and_a_rotation_keeps_that() {
         let floor = replace_secrets(&secured, leader);
         let (late, admin) = (secured.caller("late", "read", &[]), secured.caller("admin", "admin", &[]));
         wait_until_known(&secured, &admin);
+        until("it has a floor", || late.try_json(secured.node(leader), "/history"));
 
         write(&secured, leader, "/write", "k", "between");
         let last = write(&secured, leader, "/write", "k", "last");
@@ -116,6 +117,38 @@ fn what_a_node_replays_or_has_missed_is_from_before_its_start() {
         until("it has caught up", || late.try_json(secured.node(other), "/ready?sync=1s"));
         until("it serves watches", || late.try_json(secured.node(other), "/watch?wait=0"));
 
+        let seen = past(&secured, other, &late, last);
+        assert!(!seen.contains("SECRET"), "{mode}: {seen}");
+        assert!(past(&secured, other, &secured.root, last).contains("SECRET"), "{mode}");
+    }
+}
+
+/// Shows G32.
+#[test]
+fn what_a_node_has_missed_while_it_loaded_a_token_is_from_before_its_time() {
+    for mode in MODES {
+        let mut secured = Secured::configured(mode, &[("ALLOW_FAULTS", "1"), ("READ_TIMEOUT", "500ms")]);
+        secured.start();
+        let leader = secured.wait_whole(&secured.root);
+        let other = (leader + 1) % 3;
+        secured.root.done(secured.node(leader), &format!("PUT /faults/n{other}"), r#"{"cut":"both"}"#);
+        // A quorum-mode follower knows its leader by its address.
+        let name = if mode == "raft" {
+            format!("n{leader}")
+        } else {
+            secured.node(leader).url().replace('/', "%2F")
+        };
+        secured.root.done(secured.node(other), &format!("PUT /faults/{name}"), r#"{"cut":"both"}"#);
+        let last = replace_secrets(&secured, leader);
+        let late = secured.caller("late", "read", &[]);
+        wait_until_known(&secured, &late);
+        assert_eq!(late.ask(secured.node(other), "GET /watch?wait=0", "").0, 503, "{mode}");
+
+        for nth in [leader, other] {
+            secured.root.done(secured.node(nth), "DELETE /faults", "");
+        }
+        until("it has caught up", || late.try_json(secured.node(other), "/ready?sync=1s"));
+        until("it serves watches", || late.try_json(secured.node(other), "/watch?wait=0"));
         let seen = past(&secured, other, &late, last);
         assert!(!seen.contains("SECRET"), "{mode}: {seen}");
         assert!(past(&secured, other, &secured.root, last).contains("SECRET"), "{mode}");

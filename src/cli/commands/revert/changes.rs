@@ -102,8 +102,8 @@ impl Changes {
     /// Returns true if the TTL of what a change has replaced would have run out by now, however much of it was left.
     pub(super) fn would_have_expired(&self, change: &KeyChange) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.now_unix_ms);
-        let ttl = change.before.as_ref().and_then(|before| before.ttl);
-        change.applied.zip(ttl).is_some_and(|(applied, ttl)| applied + ttl <= now)
+        let age = change.applied.and_then(|applied| now.duration_since(applied).ok()).or(change.min_age);
+        age.zip(change.before.as_ref().and_then(|before| before.ttl)).is_some_and(|(age, ttl)| ttl <= age)
     }
 
     /// Adds the changes since the last read. Returns false if the history shows nothing newer, or has a gap by now.

@@ -18,7 +18,7 @@ use super::rescue::Rescue;
 use super::{Outcome, RevertArgs, before, change, report};
 use crate::cli::CliError;
 use crate::cli::formats::Notes;
-use crate::cli::key_history::{Selection, transaction_of};
+use crate::cli::key_history::{Selection, may_be_cut, transaction_of};
 use crate::cli::output::remark;
 use crate::cli::reconcile::{Basis, Destination, Edit, Options, Tally};
 use crate::cli::undo::command_line;
@@ -252,7 +252,7 @@ fn check_whole(
     for command in
         changes.commands.iter().filter(|command| command.each().any(|step| versions.overlaps(&step)))
     {
-        if command.may_be_cut(changes.first) {
+        if may_be_cut(command.start, changes.first) {
             return Err(CliError::Failed(format!(
                 "these are steps of a command that began after version {}, and the key history only begins at version \
                  {}, so it may lack the first ones; nothing was written\n\

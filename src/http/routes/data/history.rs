@@ -1,6 +1,7 @@
 //! `/history`: the newest changes of some keys, each with the value that it replaced.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::request::Parts;
@@ -87,6 +88,9 @@ struct HistoryChange<'a> {
     /// The time at which this node applied it. Absent if a raft member had not caught up yet after its start.
     #[serde(skip_serializing_if = "Option::is_none")]
     applied_unix_ms: Option<u64>,
+    /// In place of that, if `before` has a TTL: the age that the change has at least.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_age_ms: Option<u64>,
 }
 
 /// A key that exists.
@@ -111,7 +115,7 @@ struct HistoryState<'a> {
 }
 
 impl HistoryChange<'_> {
-    fn new(change: &KeyChange, bytes_as: BytesAs) -> HistoryChange<'_> {
+    fn new(change: &KeyChange, min_age: Option<Duration>, bytes_as: BytesAs) -> HistoryChange<'_> {
         HistoryChange {
             version: change.version,
             key: &change.key,
@@ -124,6 +128,7 @@ impl HistoryChange<'_> {
             before: HistoryState::new(&change.before, bytes_as),
             after: HistoryState::new(&change.after, bytes_as),
             applied_unix_ms: (change.applied_unix_ms > 0).then_some(change.applied_unix_ms),
+            min_age_ms: min_age.map(millis),
         }
     }
 }
@@ -188,7 +193,7 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
         Ok(view) => view,
         Err(failure) => return read_at_leader(&api, &head, failure.into()).await,
     };
-    let view = view.above(api.floor()?.unwrap_or_default().version);
+    let view = view.above(api.floor().await?.unwrap_or_default().version);
     let history_id = api.replication.history_id();
     check_history(history_id.as_deref(), &head.headers, &query)?;
 
@@ -204,7 +209,10 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
         commands: commands.map(|(command, steps)| HistoryCommand { start: command.start, steps }).collect(),
         status: SuccessStatus::Success,
         node_id: &api.node_id,
-        changes: changes.iter().map(|change| HistoryChange::new(change, bytes_as)).collect(),
+        changes: changes
+            .iter()
+            .map(|change| HistoryChange::new(change, api.replication.min_age(change), bytes_as))
+            .collect(),
         next,
         first,
         version: view.through.max(first - 1),

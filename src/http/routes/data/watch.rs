@@ -192,7 +192,7 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
         api.turns.admit(usize::MAX).await?;
     }
     let place = api.replication.enter_watch()?;
-    let floor = api.floor()?.unwrap_or_default().version;
+    let floor = api.floor().await?.unwrap_or_default().version;
     let place = place.above(floor);
     let history_id = api.replication.history_id();
     check_history(history_id.as_deref(), &head.headers, &query)

@@ -489,7 +489,7 @@ pub(crate) async fn logs(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respon
         }
     };
     let range = LogRange { from: query.number("from", 0)?, lines_max };
-    let first_visible = api.floor()?.map_or(0, |floor| floor.index + 1);
+    let first_visible = api.floor().await?.map_or(0, |floor| floor.index + 1);
     let LogPage { first, end, next, lines } = read_log(&api, range).await?;
     let first = first.max(first_visible);
     if range.from.is_some_and(|from| from < first) {

@@ -68,16 +68,19 @@ pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expi
         sleep(START_PAUSE).await;
     }
     expirations.learn(&Ages::of(&saved, started_at), reader.applied().version, true).await;
-    let mut saves = 0;
+    // A member that has joined needs the ages of deletes and of forgotten records, even if nothing is left to expire.
+    let is_new = |saves| saves <= 2 * SAVES_PER_QUESTION && expirations.newest_aged() > 0;
+    let (mut saves, mut saved_through) = (0, 0);
     loop {
-        // A member that has joined needs the age of the forgotten records, even if nothing is left to expire.
-        let is_new = || saves <= 2 * SAVES_PER_QUESTION && !expirations.ages().report(started_at).is_empty();
-        let is_due = !expirations.is_empty() || is_new();
-        if is_due && directory.lost().is_none() {
-            if saves % SAVES_PER_QUESTION == 0 {
-                ask_all(&cluster, &reader, &expirations).await;
-            }
-            saves += 1;
+        let is_due = !expirations.is_empty() || is_new(saves) || expirations.newest_aged() > saved_through;
+        let is_due = is_due && directory.lost().is_none();
+        if is_due && saves % SAVES_PER_QUESTION == 0 {
+            ask_all(&cluster, &reader, &expirations).await;
+        }
+        _ = cluster.has_ages.set(());
+
+        if is_due {
+            (saves, saved_through) = (saves + 1, expirations.newest_aged());
             let ages = expirations.ages().report(Instant::now());
             let saved = SavedAges { format: FORMAT, cluster_id: cluster.peers.cluster_id(), ages };
             let directory = directory.clone();

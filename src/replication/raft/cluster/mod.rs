@@ -19,7 +19,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SetOnce};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Consensus;
@@ -69,6 +69,8 @@ pub(super) struct Cluster {
     pub(super) leader_doubted: Notify,
     /// Notified when this leader begins a transfer: see [`super::background::slow_elections`].
     pub(super) transfer_begun: Notify,
+    /// Set once this member has the ages from before its start: see [`super::background::ages`].
+    pub(super) has_ages: SetOnce<()>,
     /// The last leader that this member heard but could not call, and when.
     pub(super) unreachable_leader: Mutex<Option<(StorageId, Instant)>>,
 }
@@ -114,6 +116,7 @@ impl Cluster {
             leader_changes: AtomicU64::new(0),
             leader_doubted: Notify::new(),
             transfer_begun: Notify::new(),
+            has_ages: SetOnce::new(),
             unreachable_leader: Mutex::default(),
         }
     }

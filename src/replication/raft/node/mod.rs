@@ -218,6 +218,8 @@ impl Raft {
             () = sleep_until(deadline) => "this node has not applied the log far enough in time: ask another one",
             () = is_cut_off => "this node stops: ask another one",
         };
+        // A member gets no more entries once it is removed.
+        check_complete(&self.0.cluster.peers)?;
         Err(Unavailable::new(Reason::NotCaughtUp, problem))
     }
 
@@ -248,6 +250,16 @@ impl Raft {
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
         self.0.expirations.left(key)
+    }
+
+    /// The age that a version has at least, if that is known.
+    pub(crate) fn min_age(&self, version: Version) -> Option<Duration> {
+        self.0.expirations.min_age(version)
+    }
+
+    /// The wait for the ages from before this member's start.
+    pub(crate) async fn wait_for_ages(&self) {
+        self.0.cluster.has_ages.wait().await;
     }
 
     pub(crate) fn applied(&self) -> Applied {

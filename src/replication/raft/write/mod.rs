@@ -131,8 +131,14 @@ impl Writes {
     pub(super) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         let deadline = Instant::now() + self.cluster.settings.limits.write_timeout;
         let retry = request.action.retry().filter(|retry| retry.age.is_some());
+        let arrived_after = retry.map(|_| self.arrival.lock().after);
+        // Until then every forgotten record would seem young.
+        if retry.is_some() && timeout_at(deadline, self.cluster.has_ages.wait()).await.is_err() {
+            let message = "this node has not caught up since its start: try again, or ask another one";
+            return Err(WriteFailure::Refused(Unavailable::new(Reason::Incomplete, message)));
+        }
         let late_since =
-            retry.and_then(|retry| self.expirations.late_since(retry, self.arrival.lock().after));
+            retry.zip(arrived_after).and_then(|(retry, after)| self.expirations.late_since(retry, after));
         self.enqueue(request, deadline, None, late_since).await.map_err(|failed| failed.error)
     }
 

@@ -16,6 +16,7 @@ use super::change::paste;
 use super::wait_for_expiry;
 use crate::support::command::{DEADLINE, pid_of, quorate, run, wait_until};
 use crate::support::files::Folder;
+use crate::support::members::Members;
 use crate::support::processes::{Client, Cluster, Process};
 use crate::support::proxy::Proxies;
 use crate::support::terminal::Terminal;
@@ -145,6 +146,26 @@ fn a_key_whose_ttl_has_passed_stays_away_and_one_that_was_recreated_is_named() {
     let said = remarks(node, &["revert", "--change", &mistake], "");
     assert!(said.contains("\"d/again\": it returns, although"), "{said}");
     assert_eq!(Vec::from_iter(contents(node).into_keys()), ["d/again", "d/long"]);
+}
+
+#[test]
+fn a_key_whose_ttl_has_passed_stays_away_at_a_member_that_has_replayed_its_delete() {
+    let mut members = Members::started(3, &[]);
+    let leader = members.leader();
+    let (other, node) = ((leader + 1) % 3, &members.nodes[leader]);
+    node.write("?ttl=1h", "d/long", 1);
+    node.write("?ttl=2s", "d/short", 1);
+    node.post("/delete_prefix", &json!({"prefix": "d/"})).unwrap().ok();
+    let mistake = newest_version(node);
+    node.write("?ttl=3s", "clock", 1);
+    wait_for_expiry(node, "clock");
+
+    members.kill(&[other]);
+    members.restart(&[other]);
+    let node = &members.nodes[other];
+    node.wait_ready();
+    done(node, &["revert", "--change", &mistake], "");
+    assert_eq!(Vec::from_iter(contents(node).into_keys()), ["d/long"]);
 }
 
 #[test]
