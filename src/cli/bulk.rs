@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use quorate_client::raw::{Attempts, random_id};
+use quorate_client::raw::{Attempts, barrier, random_id};
 use quorate_client::{Client, Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::CliError;
 use super::output::remark;
-use super::remote::{BaseUrl, Effect, NodeRequest, QueryParams, Retry, TIMEOUT_DEFAULT, Target, parse};
+use super::remote::{BaseUrl, Effect, NodeRequest, TIMEOUT_DEFAULT, Target, parse};
 use crate::store::Command;
 use crate::wire::Response;
 
@@ -36,18 +35,13 @@ struct Done {
     version: u64,
 }
 
-/// An empty transaction is a linearizable read in both modes, which every token may send.
-fn barrier() -> Result<NodeRequest<'static>, Error> {
-    Ok(NodeRequest::post("/txn", QueryParams::default(), &json!({}))?.retried(Retry::ReadOnly))
-}
-
 impl Session {
     /// Waits up to `--timeout` for an election to end, but not for a URL at which nothing listens.
     pub(super) async fn open(target: &Target) -> Result<Session, CliError> {
         let (nodes, timeout) =
             (target.nodes()?.believing_gateways(), target.timeout.unwrap_or(TIMEOUT_DEFAULT));
         let (client, deadline) = (Client::of(nodes.clone(), timeout), Instant::now() + timeout);
-        let request = barrier()?;
+        let request = barrier();
         let (url, response) = match nodes.send_to_leader(&request, &mut Attempts::default()).await {
             Ok((url, response)) if response.is_success() => (url, response),
             Err(error) if error.is_unconnected() || !error.is_transient() => return Err(error.into()),
@@ -67,7 +61,7 @@ impl Session {
     /// Lets the command start at the present version. Its input may have taken so long that the key history no
     /// longer reaches back to the session's, and would seem to lack steps.
     pub(super) async fn start_now(&mut self) -> Result<(), CliError> {
-        let Done { version } = self.call(&barrier()?).await?;
+        let Done { version } = self.call(&barrier()).await?;
         self.command.start = version;
         Ok(())
     }

@@ -216,7 +216,7 @@ impl Client {
 }
 
 /// An empty transaction: a linearizable read of the store's version, in both modes and for any token.
-pub(crate) fn barrier() -> NodeRequest<'static> {
+pub fn barrier() -> NodeRequest<'static> {
     NodeRequest::Post {
         path: "/txn",
         query: QueryParams::default(),

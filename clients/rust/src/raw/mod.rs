@@ -15,6 +15,7 @@ mod tls;
 mod token;
 mod transport;
 
+pub use crate::client::barrier;
 pub use base_url::{BaseUrl, parse_url, unquote};
 pub use changes::{Change, Changes, Start};
 pub use failover::{Attempts, Fence, Nodes, Notify};

@@ -32,11 +32,19 @@ pub(crate) fn position(prefix: &str, min_version: Option<u64>) -> NodeRequest<'s
     NodeRequest::Get { path: "/data", query: query.with("consistency", Some("local")) }
 }
 
+async fn is_in_raft_mode(transport: &Transport, url: &BaseUrl) -> Result<bool> {
+    let response = NodeRequest::get("/health").send(transport, url).await?;
+    Ok(serde_json::from_slice::<serde_json::Value>(&response.body)
+        .is_ok_and(|health| health["mode"] == "raft"))
+}
+
 /// What the attempts of one read share.
 pub(crate) struct Freshness<'a> {
     nodes: &'a Nodes,
     fences: &'a [Fence],
     prefix: &'a str,
+    /// The read names no guarantee.
+    is_plain: bool,
     /// The oldest attempt holds it. `None` if the read itself says which copies will do.
     turn: Option<Mutex<()>>,
 }
@@ -52,10 +60,17 @@ impl<'a> Freshness<'a> {
     /// `query` is that of a read of a node's own copy. Without one, and for a client, every node will do.
     pub(crate) fn new(nodes: &'a Nodes, query: Option<&'a QueryParams>) -> Freshness<'a> {
         let Some((fences, query)) = nodes.fences.as_deref().zip(query) else {
-            return Freshness { nodes, fences: &[], prefix: "", turn: None };
+            return Freshness { nodes, fences: &[], prefix: "", is_plain: false, turn: None };
         };
         let prefix = query.get("key").or(query.get("prefix")).unwrap_or_default();
-        Freshness { nodes, fences, prefix, turn: query.get("min_version").is_none().then(Mutex::default) }
+        let is_plain = ["consistency", "min_version", "quorum"].iter().all(|name| query.get(name).is_none());
+        Freshness {
+            nodes,
+            fences,
+            prefix,
+            is_plain,
+            turn: query.get("min_version").is_none().then(Mutex::default),
+        }
     }
 
     /// Waits until the nodes before this one have failed, or it has every acknowledged write: a silent node
@@ -72,7 +87,12 @@ impl<'a> Freshness<'a> {
             },
             None => None,
         };
-        Ok(Admission { min_version: self.pass_fences(transport, url).await?, _turn: turn })
+        let mut min_version = self.pass_fences(transport, url).await?;
+        // There a plain read is linearizable, and a `min_version` would make it less.
+        if min_version.is_some() && self.is_plain && is_in_raft_mode(transport, url).await? {
+            min_version = None;
+        }
+        Ok(Admission { min_version, _turn: turn })
     }
 
     /// Waits until the node has all that came before the locks of its cluster, and returns that version.
