@@ -79,8 +79,8 @@ pub(super) fn read_etcd(
             return parser.deserialize_any(Objects(&mut take));
         }
         let others = parser.deserialize_map(Within("kvs", Objects(&mut take)))?;
-        has_more = others.get("more").is_some_and(|more| more == true);
-        if others.contains_key("header") || others.contains_key("kvs") {
+        has_more = others.is_true("more");
+        if others.0.contains_key("header") || others.0.contains_key("kvs") {
             Ok(())
         } else {
             Err(Error::missing_field("kvs"))

@@ -51,8 +51,8 @@ pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), 
             }
             sink.push_own(record)
         };
-        let others = parser.deserialize_map(Within("data", Entries(&mut take)))?;
-        if !others.contains_key("data") {
+        let mut others = parser.deserialize_map(Within("data", Entries(&mut take)))?;
+        if !others.0.contains_key("data") {
             return Err(Error::missing_field("data"));
         }
         for record in possible_locks {
@@ -61,8 +61,8 @@ pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), 
                 false => sink.skip_lock(&record.key),
             }
         }
-        if let Some(next) = others.get("next").and_then(|next| next.as_str()) {
-            sink.note("the listing was limited, and ends there", next);
+        if let Ok(Some(next)) = others.take::<String>("next", "a string") {
+            sink.note("the listing was limited, and ends there", &next);
         }
         Ok(())
     })

@@ -64,9 +64,21 @@ pub(super) fn shows_base64(bytes: &[u8]) -> bool {
 }
 
 /// The fields of a small object, with their names in lower case.
+#[derive(Default)]
 pub(super) struct Fields(pub BTreeMap<String, Box<RawValue>>);
 
 impl Fields {
+    fn add<E: de::Error>(&mut self, name: String, value: Box<RawValue>) -> Result<(), E> {
+        if self.0.contains_key(&name) {
+            return Err(E::custom(format!("the object has {name:?} twice")));
+        }
+        if self.0.len() == FIELDS_MAX {
+            return Err(E::custom(format!("the object has more than {FIELDS_MAX} fields")));
+        }
+        self.0.insert(name, value);
+        Ok(())
+    }
+
     /// Removes a field. `null` counts as none.
     pub(super) fn take<T: DeserializeOwned>(&mut self, name: &str, what: &str) -> Result<Option<T>, String> {
         let Some(raw) = self.0.remove(name) else { return Ok(None) };
@@ -95,18 +107,12 @@ impl<'de> Visitor<'de> for Objects<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let mut fields = BTreeMap::new();
+        let mut fields = Fields::default();
         while let Some((mut name, value)) = map.next_entry::<String, _>()? {
             name.make_ascii_lowercase();
-            if fields.contains_key(&name) {
-                return Err(de::Error::custom(format!("the object has {name:?} twice")));
-            }
-            if fields.len() == FIELDS_MAX {
-                return Err(de::Error::custom(format!("the object has more than {FIELDS_MAX} fields")));
-            }
-            fields.insert(name, value);
+            fields.add(name, value)?;
         }
-        (self.0)(Fields(fields)).map_err(de::Error::custom)
+        (self.0)(fields).map_err(de::Error::custom)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
@@ -137,20 +143,20 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Entries<'_, T> {
 pub(super) struct Within<V>(pub &'static str, pub V);
 
 impl<'de, V: Visitor<'de, Value = ()>> Visitor<'de> for Within<V> {
-    type Value = serde_json::Map<String, serde_json::Value>;
+    type Value = Fields;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "an object with {:?}", self.0)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut visitor, mut others) = (Some(self.1), serde_json::Map::new());
+        let (mut visitor, mut others) = (Some(self.1), Fields::default());
         while let Some(name) = map.next_key::<String>()? {
             if name == self.0 {
                 map.next_value_seed(Seed(visitor.take().ok_or_else(|| de::Error::duplicate_field(self.0))?))?;
-                others.insert(name, serde_json::Value::Null);
+                others.add(name, RawValue::NULL.to_owned())?;
             } else {
-                others.insert(name, map.next_value()?);
+                others.add(name, map.next_value()?)?;
             }
         }
         Ok(others)

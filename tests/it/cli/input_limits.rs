@@ -50,6 +50,20 @@ fn a_record_has_64_mib_at_most() {
 }
 
 #[test]
+fn the_other_fields_of_a_listing_or_a_dump_take_no_more_memory_than_a_record() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let arrays = "[],".repeat(1 << 18);
+    for (format, head) in [
+        ("data", r#"{"data":{"k":{"value":1}},"more":["#),
+        ("etcd", r#"{"kvs":[{"key":"aw==","value":"MQ=="}],"header":["#),
+    ] {
+        let args = format!("import - --format {format}");
+        let (code, said) = run_capped(&cluster.nodes[0], &args, head, (&arrays, 30), "[]]}");
+        assert_eq!(code, Some(0), "{format}: {said}");
+    }
+}
+
+#[test]
 fn toml_has_512_kib_at_most() {
     let cluster = Cluster::start(1, 1, &[]);
     let toml = |bytes: usize| {
