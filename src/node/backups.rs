@@ -313,7 +313,8 @@ fn write(folder: &Path, backup: Backup) -> Result<Saved, String> {
 fn write_part(part: &Path, backup: Backup) -> Result<(), String> {
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(0o600).open(part).map_err(text)?;
-    backup.read(|chunk| file.write_all(&chunk)).map_err(text)?;
+    // Nobody waits for it, so it always pauses.
+    backup.read(|| true, |chunk| file.write_all(&chunk)).map_err(text)?;
     file.sync_all().map_err(text)
 }
 

@@ -5,7 +5,7 @@
 //! for [`STALL_MAX`] loses its place, and its view, when another backup needs it.
 //!
 //! A backup that is read at full speed takes a whole processor, and concurrent writes wait longer. So it pauses
-//! again and again (`REST_MAX`). The pause gets shorter as more values are preserved for it, because a backup that is too
+//! again and again (`REST_MAX`) while the node has other work. The pause gets shorter as more values are preserved for it, because a backup that is too
 //! slow is cut off.
 
 pub(crate) mod freshness;
@@ -256,9 +256,13 @@ impl Backup {
         self.version
     }
 
-    /// Reads the backup to its tail and gives it to `take` chunk by chunk, with pauses. Blocks.
+    /// Reads the backup to its tail and gives it to `take` chunk by chunk, with pauses while the node `is_busy`. Blocks.
     /// The place is free before the caller can report the end, so a backup that follows at once is not refused.
-    pub(crate) fn read(self, mut take: impl FnMut(Bytes) -> io::Result<()>) -> Result<(), BackupCut> {
+    pub(crate) fn read(
+        self,
+        mut is_busy: impl FnMut() -> bool,
+        mut take: impl FnMut(Bytes) -> io::Result<()>,
+    ) -> Result<(), BackupCut> {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         loop {
             let bytes_max = chunk.len() + PART_BYTES;
@@ -268,7 +272,9 @@ impl Backup {
                 take(Bytes::from(whole))?;
             }
             match rest {
-                Some(rest) => thread::sleep(rest),
+                Some(rest) if is_busy() => thread::sleep(rest),
+                // For the request that ends the quiet.
+                Some(_) => thread::yield_now(),
                 None => return Ok(()),
             }
         }

@@ -1,6 +1,6 @@
 //! `quorate backup FILE` and `quorate backup verify FILE`: save a cluster, and check a file.
 //!
-//! A backup is written under a temporary name, read back and checked, and only then renamed, so a file with the final
+//! A backup is written under a temporary name, and renamed only once it is checked and synced, so a file with the final
 //! name is always a complete backup. It knows `/backup` from the HTTP contract and the format from `store::backup`, as
 //! a node that restores it does.
 
@@ -24,7 +24,6 @@ use crate::wire::{Credentials, Download, Downloaded, Response};
 /// The time for which a node may be silent, unless --timeout says otherwise.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Arguments of `backup`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct BackupArgs {
@@ -46,7 +45,6 @@ enum BackupCommand {
     Verify(VerifyArgs),
 }
 
-/// Arguments of `backup verify`.
 #[derive(Args)]
 struct VerifyArgs {
     /// The file to check; - for standard input
@@ -66,7 +64,7 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
         };
         let destination = destination_of(&copy)?;
         let mut output = destination.begin().map_err(|error| failed(&copy, &error))?;
-        if let (Destination::File(_), Output::Part(part)) = (&destination, &output) {
+        if let (Destination::File(_), Some(part)) = (&destination, output.part()) {
             owner::give_to_directory(part);
         }
         io::copy(&mut input, &mut output).map_err(|error| failed(&copy, &error))?;
@@ -84,8 +82,8 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
         outcome = match begin(url, &credentials, idle_timeout, args.allow_stale).await {
             Ok(download) => match destination.begin().map_err(|error| failed(&file, &error))? {
                 // What a stream has got cannot be taken back, so no other node is tried.
-                direct @ Output::Direct { .. } => Ok(save(url, download, &file, direct).await?),
-                part @ Output::Part(_) => save(url, download, &file, part).await,
+                direct if direct.part().is_none() => Ok(save(url, download, &file, direct).await?),
+                part => save(url, download, &file, part).await,
             },
             Err(error) => Err(error),
         };
@@ -182,7 +180,7 @@ async fn save(
             Ok(Some(chunk)) => output.write_all(&chunk).map_err(|error| failed(file, &error))?,
             Ok(None) => break,
             Err(error) => {
-                let state = if let Output::Part(_) = output { "was not written" } else { "is incomplete" };
+                let state = if output.part().is_some() { "was not written" } else { "is incomplete" };
                 return Err(CliError::Failed(format!(
                     "{url}: the node broke the backup off ({error}); {} {state}. Its log says why; try again, or \
                      ask another node",

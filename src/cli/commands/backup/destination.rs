@@ -19,17 +19,19 @@ pub(super) enum Destination {
     Stdout,
 }
 
-/// A backup that is being written.
-pub(super) enum Output {
+/// A backup that is being written, and that another thread checks meanwhile.
+pub(super) struct Output {
+    sink: Sink,
+    to_check: PipeWriter,
+    check: JoinHandle<Result<Verified, BackupError>>,
+}
+
+enum Sink {
     /// A file that only its owner can read, and that is removed when it is dropped.
     Part(NamedTempFile),
-    /// A stream that gets the backup while it is checked. A container often has no writable `TMPDIR`, and a copy in memory would
-    /// count against the limit of the node that runs there.
-    Direct {
-        stream: Box<dyn Write + Send>,
-        to_check: PipeWriter,
-        check: JoinHandle<Result<Verified, BackupError>>,
-    },
+    /// The destination itself. A container often has no writable `TMPDIR`, and a copy in memory would count against the
+    /// limit of the node that runs there.
+    Direct(Box<dyn Write + Send>),
 }
 
 impl Destination {
@@ -50,15 +52,15 @@ impl Destination {
     }
 
     pub(super) fn begin(&self) -> io::Result<Output> {
-        if let Destination::File(path) = self {
+        let sink = match self {
             // A rename works only within one file system.
-            return NamedTempFile::with_prefix_in(".quorate.part-", directory_of(path)).map(Output::Part);
-        }
-        NamedTempFile::new().map(Output::Part).or_else(|_| {
-            let (stream, (checked, to_check)) = (self.open_stream()?, io::pipe()?);
-            let check = thread::Builder::new().spawn(|| verify_stream(checked))?;
-            Ok(Output::Direct { stream, to_check, check })
-        })
+            Destination::File(path) => {
+                Sink::Part(NamedTempFile::with_prefix_in(".quorate.part-", directory_of(path))?)
+            }
+            _ => NamedTempFile::new().map(Sink::Part).or_else(|_| self.open_stream().map(Sink::Direct))?,
+        };
+        let (checked, to_check) = io::pipe()?;
+        Ok(Output { sink, to_check, check: thread::Builder::new().spawn(|| verify_stream(checked))? })
     }
 
     fn open_stream(&self) -> io::Result<Box<dyn Write + Send>> {
@@ -81,36 +83,35 @@ impl Destination {
 }
 
 impl Output {
-    /// Checks all that was written. Returns the part that is still to be delivered, if there is one.
+    /// The file that gets the backup until it is checked, if there is one.
+    pub(super) fn part(&self) -> Option<&NamedTempFile> {
+        if let Sink::Part(part) = &self.sink { Some(part) } else { None }
+    }
+
+    /// Ends the check. Returns the part that is still to be delivered, if there is one.
     pub(super) fn finish(mut self) -> Result<(Option<NamedTempFile>, Verified), BackupError> {
         self.flush()?;
-        match self {
-            // The file on disk is checked, not the received bytes.
-            Output::Part(part) => verify_stream(rewound(&part)?).map(|verified| (Some(part), verified)),
-            Output::Direct { to_check, check, .. } => {
-                drop(to_check);
-                Ok((None, check.join().map_err(|_| io::Error::other("the check has panicked"))??))
-            }
-        }
+        drop(self.to_check);
+        let verified = self.check.join().map_err(|_| io::Error::other("the check has panicked"))??;
+        Ok((if let Sink::Part(part) = self.sink { Some(part) } else { None }, verified))
     }
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Output::Part(part) => part.write(bytes),
-            Output::Direct { stream, to_check, .. } => {
-                // This fails once the check has, and `finish` says why.
-                let _ = to_check.write_all(bytes);
-                stream.write_all(bytes).map(|()| bytes.len())
-            }
+        // This fails once the check has, and `finish` says why.
+        let _ = self.to_check.write_all(bytes);
+        match &mut self.sink {
+            Sink::Part(part) => part.write_all(bytes)?,
+            Sink::Direct(stream) => stream.write_all(bytes)?,
         }
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Output::Part(part) => part.as_file().sync_all(),
-            Output::Direct { stream, .. } => stream.flush(),
+        match &mut self.sink {
+            Sink::Part(part) => part.as_file().sync_all(),
+            Sink::Direct(stream) => stream.flush(),
         }
     }
 }

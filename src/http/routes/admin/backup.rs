@@ -4,7 +4,9 @@
 //! ahead of the connection. If the client disconnects, the thread ends with its next chunk.
 
 use std::io;
+use std::mem;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
@@ -25,6 +27,9 @@ use crate::replication::backup::Backup;
 use crate::replication::backup::freshness::confirm_fresh;
 use crate::replication::outcome::Reads;
 use crate::tasks::spawn_background_thread;
+
+/// The time for which a node counts as busy after a read or a write.
+const BUSY_TIME: Duration = Duration::from_secs(1);
 
 /// One state of this node's store, as a file: see docs/backup.md.
 #[utoipa::path(get, path = "/backup", tag = "cluster", security((), ("cluster_token" = [])),
@@ -62,7 +67,7 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
     let backup = backup.begin(viewed, &api.node_id);
     let name = format!("attachment; filename=\"quorate-{}.backup\"", backup.version());
     let (chunks, sent) = mpsc::channel(1);
-    spawn_background_thread("backup", move || send(backup, &chunks))
+    spawn_background_thread("backup", move || send(backup, &api, &chunks))
         .map_err(|error| ApiError::new(Code::Internal, format!("cannot start a thread: {error}")))?;
     let chunks = stream::unfold(sent, |mut sent| async { sent.recv().await.map(|chunk| (chunk, sent)) });
     let mut response = Response::new(Body::from_stream(chunks));
@@ -75,13 +80,27 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
 }
 
 /// Sends the backup until its tail is sent, or the client is gone.
-fn send(backup: Backup, chunks: &mpsc::Sender<io::Result<Bytes>>) {
+fn send(backup: Backup, api: &Api, chunks: &mpsc::Sender<io::Result<Bytes>>) {
     let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-    if let Err(cut) = backup.read(|chunk| chunks.blocking_send(Ok(chunk)).map_err(gone)) {
+    if let Err(cut) = backup.read(watch_activity(api), |chunk| chunks.blocking_send(Ok(chunk)).map_err(gone))
+    {
         let message = cut.to_string();
         // The connection is cut off, and the client sees that the tail is missing. If it is gone, there is nobody to warn of.
         if chunks.blocking_send(Err(io::Error::other(cut))).is_ok() {
             tracing::warn!("{message}");
         }
+    }
+}
+
+/// Returns a function that tells whether keys have lately been read or changed at this node.
+fn watch_activity(api: &Api) -> impl FnMut() -> bool {
+    let activity = || (api.replication.version(), api.traffic.totals());
+    let (mut seen, mut busy_until) = (activity(), Instant::now());
+    move || {
+        let now = Instant::now();
+        if now >= busy_until && mem::replace(&mut seen, activity()) != seen {
+            busy_until = now + BUSY_TIME;
+        }
+        now < busy_until
     }
 }
