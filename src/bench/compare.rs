@@ -3,8 +3,6 @@
 //! Pure. Listings come in pages, in key order; whoever fetches them keeps one page of each node, so that the memory is
 //! bounded however large the stores are. Values are compared as the text they were sent in, versions as numbers.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::IntoIter;
 use std::iter::Peekable;
 
 use crate::wire::{DataItem, DataPage};
@@ -17,7 +15,7 @@ const MAX_KEY_CHARS: usize = 80;
 /// The position of the walk in one node's listing.
 pub(super) struct Cursor {
     name: String,
-    entries: Peekable<IntoIter<String, DataItem>>,
+    entries: Peekable<indexmap::map::IntoIter<String, DataItem>>,
     after: Option<String>,
     is_end: bool,
 }
@@ -25,7 +23,7 @@ pub(super) struct Cursor {
 impl Cursor {
     /// At the beginning of the listing of the node called `name`.
     pub(super) fn new(name: String) -> Cursor {
-        Cursor { name, entries: BTreeMap::new().into_iter().peekable(), after: None, is_end: false }
+        Cursor { name, entries: indexmap::IndexMap::new().into_iter().peekable(), after: None, is_end: false }
     }
 
     /// The page that it needs, if it needs one: `Some(after)`, with `None` for the first.
@@ -36,7 +34,7 @@ impl Cursor {
 
     /// Takes the page it wanted. The error says why this cannot be it.
     pub(super) fn take(&mut self, page: DataPage) -> Result<(), String> {
-        if let (Some(after), Some((first, _))) = (&self.after, page.data.first_key_value())
+        if let (Some(after), Some((first, _))) = (&self.after, page.data.first())
             && first <= after
         {
             return Err(format!("{}: /data went back to {} after {}", self.name, show(first), show(after)));
@@ -44,7 +42,7 @@ impl Cursor {
         // Going on from where it already was would never end.
         if let Some(next) = &page.next
             && (self.after.as_ref().is_some_and(|after| next <= after)
-                || page.data.last_key_value().is_some_and(|(last, _)| next < last))
+                || page.data.last().is_some_and(|(last, _)| next < last))
         {
             return Err(format!("{}: /data continues after {}, where it was", self.name, show(next)));
         }
@@ -136,6 +134,8 @@ fn show(key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    use std::collections::BTreeMap;
 
     use super::*;
 

@@ -38,7 +38,9 @@ pub struct Cli {
     command: CliCommand,
 }
 
+// Only the arguments of the command that runs are built. A doc comment on their struct would replace its text below.
 #[derive(Subcommand)]
+#[command(defer = true)]
 enum CliCommand {
     /// Run a node, configured by environment variables
     Serve(commands::serve::ServeArgs),

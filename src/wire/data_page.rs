@@ -1,7 +1,6 @@
 //! The answer of `GET /data`, as clients read it.
 
-use std::collections::BTreeMap;
-
+use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -9,7 +8,7 @@ use serde_json::value::RawValue;
 #[derive(Debug, Deserialize)]
 pub(crate) struct DataPage<Item = DataItem> {
     /// Keys in order, and what is held for them.
-    pub data: BTreeMap<String, Item>,
+    pub data: IndexMap<String, Item, ahash::RandomState>,
     /// Pass it as `after` to get the next page; `None` on the last one.
     pub next: Option<String>,
 }

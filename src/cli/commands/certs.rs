@@ -27,7 +27,6 @@ const NOTES: &str = "\
     A node serves TLS 1.2 and 1.3 on its one port. Other nodes ask for its peer certificate by ALPN \
     (quorate-peer), so a proxy between them must pass TCP through.";
 
-/// Arguments of `certs`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("work").required(true).multiple(true).args(["nodes", "clients", "renew", "new_ca", "drop_old_ca"])))]
 #[command(after_help = NOTES)]

@@ -16,7 +16,6 @@ use crate::cli::process::signals::StopSignals;
 use crate::cli::remote::Target;
 use crate::units::parse_duration;
 
-/// Arguments of `elect`.
 #[derive(Args)]
 pub(crate) struct ElectArgs {
     /// The name of the election: a key that has no other use. `quorate get NAME` prints who leads

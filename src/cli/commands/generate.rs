@@ -8,7 +8,6 @@ use clap_mangen::Man;
 
 use crate::cli::{Cli, CliError, print};
 
-/// Arguments of `completions`.
 #[derive(Args)]
 pub(crate) struct CompletionsArgs {
     /// The shell
@@ -21,7 +20,6 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), CliError> {
     print(&String::from_utf8_lossy(&script))
 }
 
-/// Arguments of `man`.
 #[derive(Args)]
 pub(crate) struct ManArgs {
     /// The command whose page to print; without one, the page of quorate itself

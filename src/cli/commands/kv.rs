@@ -30,7 +30,7 @@ use crate::wire::{DataItem, DataPage, Epoch, Response};
 /// Entries that `data` asks for at a time.
 const PAGE_ENTRIES: u64 = 1_000;
 
-/// What a write waits for.
+// What a write waits for.
 #[derive(Args)]
 pub(super) struct AckOptions {
     /// Wait for N followers, or all, to hold this write, instead of WRITE_QUORUM
@@ -47,7 +47,7 @@ impl AckOptions {
     }
 }
 
-/// Options of a write.
+// Options of a write.
 #[derive(Args)]
 struct WriteOptions {
     #[command(flatten)]
@@ -66,7 +66,6 @@ impl WriteOptions {
     }
 }
 
-/// Arguments of `put`.
 #[derive(Args)]
 pub(crate) struct PutArgs {
     /// The key
@@ -131,7 +130,6 @@ pub(crate) async fn put(args: PutArgs) -> Result<(), CliError> {
     })
 }
 
-/// Arguments of `delete`.
 #[derive(Args)]
 pub(crate) struct DeleteArgs {
     /// The key
@@ -180,7 +178,7 @@ fn written(answer: &Response, verb: &str) -> Result<String, serde_json::Error> {
     Ok(format!("{verb} as version {version}, acknowledged by {acks} {followers} (quorum {quorum})\n"))
 }
 
-/// The guarantees of a read or a listing.
+// The guarantees of a read or a listing.
 #[derive(Args)]
 struct ConsistencyOptions {
     /// The response reflects every write that was acknowledged before. The default in raft mode, and with several URLs
@@ -240,7 +238,6 @@ impl ConsistencyOptions {
     }
 }
 
-/// Arguments of `get`.
 #[derive(Args)]
 pub(crate) struct GetArgs {
     /// The key
@@ -308,7 +305,6 @@ pub(crate) async fn get(args: GetArgs) -> Result<(), CliError> {
     printed.map_err(|error| consistency.advise(error))
 }
 
-/// Arguments of `data`.
 #[derive(Args)]
 pub(crate) struct DataArgs {
     /// Only keys with this prefix

@@ -17,7 +17,6 @@ use crate::store::LeaseId;
 use crate::units::format_duration;
 use crate::wire::Response;
 
-/// Arguments of `lease`.
 #[derive(Args)]
 pub(crate) struct LeaseArgs {
     #[command(subcommand)]

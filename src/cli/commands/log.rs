@@ -18,7 +18,6 @@ const PAGE_LINES: u64 = 1_000;
 /// The time between two questions for what was added.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Arguments of `log`.
 #[derive(Args)]
 pub(crate) struct LogArgs {
     /// Start at this index; in quorum mode, the index is the version

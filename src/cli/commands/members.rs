@@ -24,7 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait for the list of one node while a change is followed: the next one may be quicker.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Arguments of `members`.
 #[derive(Args)]
 pub(crate) struct MembersArgs {
     #[command(subcommand)]
@@ -50,7 +49,6 @@ enum Action {
     },
 }
 
-/// Arguments of `transfer`.
 #[derive(Args)]
 pub(crate) struct TransferArgs {
     /// The member that is to become the leader: its name or its storage id

@@ -12,7 +12,7 @@ use crate::input;
 use crate::observe::predict::{Needs, Question, ROWS_MIN, WhatIf, advise, outlook};
 use crate::observe::rows::{decode, decode_cycles};
 
-/// The rows to predict from, and the reads and writes to predict for.
+// The rows to predict from, and the reads and writes to predict for.
 #[derive(Args)]
 #[command(group(ArgGroup::new("failures").multiple(true).conflicts_with_all(["follower", "prefix", "what_if"])))]
 pub(crate) struct PredictArgs {

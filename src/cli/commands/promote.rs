@@ -26,7 +26,6 @@ const SILENCE_MIN_MS: u64 = 1_000;
 /// leader's file: a container may have no other place to write to.
 const OF_FOLLOWER: [&str; 5] = ["NODE_ID", "SERVER_ID", "PORT", "ADVERTISE", "ADVERTISE_CLIENT"];
 
-/// Arguments of `promote`.
 #[derive(Args)]
 pub(crate) struct PromoteArgs {
     /// The new leader's port [default: PORT, or 5000]

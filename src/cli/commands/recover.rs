@@ -13,7 +13,6 @@ use crate::cli::remote::Target;
 use crate::replication::raft::{self, RecoverError, RecoveryOutcome, Survivor};
 use crate::wire::Epoch;
 
-/// Arguments of `recover`.
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
     /// Raft mode: the data directory of a stopped member; without --accept-loss it is only inspected. Root acts as the owner of its database

@@ -19,7 +19,6 @@ const RUNTIME_STOP_MAX: Duration = Duration::from_secs(1);
 /// In the message about a port that is taken; `cluster` recognizes it and tries other ports.
 pub(crate) const PORT_TAKEN: &str = "is already in use";
 
-/// Arguments of `serve`.
 #[derive(Args)]
 #[command(after_help = settings_help())]
 pub(crate) struct ServeArgs {

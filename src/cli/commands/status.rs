@@ -20,7 +20,6 @@ use crate::wire::{HttpClient, Response};
 /// one that has no leader.
 const DOUBTFUL_WAIT: Duration = Duration::from_secs(1);
 
-/// Arguments of `status`.
 #[derive(Args)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]

@@ -8,7 +8,6 @@ use crate::cli::output::{remark, shown_key, table};
 use crate::cli::{CliError, print};
 use crate::security::{Role, TokenFile};
 
-/// Arguments of `token`.
 #[derive(Args)]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]

@@ -31,7 +31,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Lines of what has happened that are kept.
 const HAPPENINGS_MAX: usize = 100;
 
-/// Arguments of `top`.
 #[derive(Args)]
 pub(crate) struct TopArgs {
     #[command(flatten)]

@@ -10,7 +10,6 @@ use crate::cli::{CliError, value};
 use crate::input::{Content, QuorumSize};
 use crate::mode::Durability;
 
-/// Arguments of `txn`.
 #[derive(Args)]
 pub(crate) struct TxnArgs {
     /// The transaction as JSON, a file that holds it, or `-` for standard input

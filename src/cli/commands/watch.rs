@@ -8,7 +8,6 @@ use crate::cli::CliError;
 use crate::cli::output::{emit, remark, shown_json, shown_key};
 use crate::cli::remote::Target;
 
-/// Arguments of `watch`.
 #[derive(Args)]
 // Here `--key` is a key of the store.
 #[command(mut_arg("tls_key", |arg| arg.long("tls-key").alias(None)))]

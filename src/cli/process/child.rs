@@ -16,7 +16,6 @@ use tokio::process::Child;
 
 use crate::cli::CliError;
 
-/// Arguments of the hidden commands that run another program.
 #[derive(Args)]
 pub(crate) struct ExecArgs {
     /// Exit when this process, which must be the parent, exits

@@ -117,7 +117,8 @@ impl Lifetimes {
             return Ok(listed.get(key).map_or(Lifetime::Permanent, of_row));
         }
 
-        let page = read_page(session, key, None, 1, version).await?;
+        // In a box: each key of a batch has such a future, and few come here.
+        let page = Box::pin(read_page(session, key, None, 1, version)).await?;
         Ok(page.data.get(key).map_or(Lifetime::MayExpire, of_row))
     }
 }

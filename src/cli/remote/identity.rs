@@ -9,7 +9,7 @@ use crate::cli::CliError;
 use crate::config::env_value;
 use crate::wire::{ClientTls, Credentials, Source, Token};
 
-/// A token and certificates. An empty variable counts as not set.
+// A token and certificates. An empty variable counts as not set.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Security")]
 pub(in crate::cli) struct Identity {

@@ -30,7 +30,6 @@ const DEFAULT_REPEATS: u64 = 3;
 const DEFAULT_WRITES: u64 = 10_000;
 const DEFAULT_WARMUP: u64 = 300;
 
-/// Arguments of `bench`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BenchArgs {
     /// The cluster's mode: quorum (injected delays) or raft (on disk, no delays)

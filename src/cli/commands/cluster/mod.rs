@@ -30,7 +30,6 @@ pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
 pub(crate) use ports::Ports;
 pub(crate) use secrets::Secrets;
 
-/// Arguments of `cluster`.
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
     /// The cluster's mode: quorum (a fixed leader) or raft (an elected one)

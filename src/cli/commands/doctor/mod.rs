@@ -20,7 +20,6 @@ pub(crate) const DOCTOR_EXIT_CODES: &str = "\
 Exit codes: 0 no check is bad, 1 a check is bad or the token is rejected, 2 usage, 7 no connection to any --url. \
 A check that could not be made is a warning.";
 
-/// Arguments of `doctor`.
 #[derive(Args)]
 #[command(mut_arg("json", |json| json.help("Print the checks as JSON")))]
 pub(crate) struct DoctorArgs {

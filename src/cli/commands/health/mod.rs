@@ -22,7 +22,6 @@ use crate::wire::Response;
 /// The pause between the attempts of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Arguments of `health`.
 #[derive(Args)]
 pub(crate) struct HealthArgs {
     /// Check whether the node can do its job now, not only whether it works

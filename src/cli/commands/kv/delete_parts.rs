@@ -13,7 +13,7 @@ use crate::cli::bulk::{Session, keys, progress, stopped_midway};
 use crate::cli::output::print;
 use crate::cli::process::interrupt::{self, Progress};
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
-use crate::store::is_internal_name;
+use crate::store::{Change, Transaction, TransactionOp, is_internal_name};
 use crate::wire::DataPage;
 
 /// Keys of the first transaction, and the default of `TXN_OPS_MAX`.
@@ -79,45 +79,57 @@ impl Deletion<'_> {
         deleted.undo.add_idempotent(last_version, count);
     }
 
+    /// Each page is listed while the one before it is deleted.
     async fn delete_listed(&self, prefix: &str) -> Result<(), CliError> {
-        let (mut after, mut part_keys, bar) = (None, PART_KEYS_MAX, progress("deleted", None));
+        let (mut part_keys, bar) = (PART_KEYS_MAX, progress("deleted", None));
+        let (mut after, mut page) = (None, self.list(prefix, None).await?);
         loop {
-            let query = QueryParams::default()
-                .with("prefix", Some(prefix))
-                .with("keys_only", Some(true))
-                .with("limit", Some(PAGE_KEYS))
-                .with("after", after.as_ref())
-                .with("min_version", Some(self.session.version));
-            let page: DataPage<IgnoredAny> =
-                self.session.call(&NodeRequest::Get { path: "/data", query }).await?;
             // The atomic delete knows which of these are a client's.
-            let mut left = Vec::from_iter(page.data.into_keys().filter(|key| !is_internal_name(key)));
-            while !left.is_empty() {
-                let parts = left.chunks(part_keys).take(PAGE_KEYS / PART_KEYS_MAX);
-                let results =
-                    futures::future::join_all(parts.clone().map(|part| self.delete_part(part))).await;
-                let (mut rejected, mut failure, mut sent) = (Vec::new(), None, 0);
-                for (part, result) in parts.zip(results) {
-                    sent += part.len();
-                    match result {
-                        Ok(true) => {}
-                        Ok(false) => rejected.extend_from_slice(part),
-                        Err(error @ CliError::UnknownOutcome(_)) => failure = Some(error),
-                        Err(error) => failure = failure.or(Some(error)),
-                    }
-                }
-                failure.map_or(Ok(()), Err)?;
-                if !rejected.is_empty() {
-                    part_keys /= 2;
-                }
-                left.splice(..sent, rejected);
-                bar.set_position(self.deleted.borrow().count);
-            }
-            match page.next {
-                Some(next) if after.as_ref().is_none_or(|after| next > *after) => after = Some(next),
-                _ => return Ok(()),
-            }
+            let keys = Vec::from_iter(page.data.into_keys().filter(|key| !is_internal_name(key)));
+            let deleting = self.delete_keys(keys, &mut part_keys);
+            after = page.next.filter(|next| Some(next) > after.as_ref());
+            let Some(after) = &after else { return deleting.await };
+
+            let (deleted, next) = tokio::join!(deleting, self.list(prefix, Some(after)));
+            page = deleted.and(next)?;
+            bar.set_position(self.deleted.borrow().count);
         }
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<DataPage<IgnoredAny>, CliError> {
+        let query = QueryParams::default()
+            .with("prefix", Some(prefix))
+            .with("keys_only", Some(true))
+            .with("limit", Some(PAGE_KEYS))
+            .with("after", after)
+            .with("min_version", Some(self.session.version));
+        self.session.call(&NodeRequest::Get { path: "/data", query }).await
+    }
+
+    /// Halves `part_keys` while the node rejects parts.
+    async fn delete_keys(&self, mut left: Vec<String>, part_keys: &mut usize) -> Result<(), CliError> {
+        while !left.is_empty() {
+            let parts = left.chunks(*part_keys).take(PAGE_KEYS / PART_KEYS_MAX);
+            let results = futures::future::join_all(parts.clone().map(|part| self.delete_part(part))).await;
+
+            let (mut rejected, mut failure, mut sent) = (Vec::new(), None, 0);
+            for (part, result) in parts.zip(results) {
+                sent += part.len();
+                match result {
+                    Ok(true) => {}
+                    Ok(false) => rejected.extend_from_slice(part),
+                    Err(error @ CliError::UnknownOutcome(_)) => failure = Some(error),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
+            }
+            failure.map_or(Ok(()), Err)?;
+
+            if !rejected.is_empty() {
+                *part_keys /= 2;
+            }
+            left.splice(..sent, rejected);
+        }
+        Ok(())
     }
 
     /// Returns false if the node has rejected the part, and a smaller one may pass its limits.
@@ -131,9 +143,10 @@ impl Deletion<'_> {
         struct OpResult {
             version: Option<u64>,
         }
-        let deletes = Vec::from_iter(part.iter().map(|key| json!({"op": "delete", "key": key})));
-        let request =
-            self.session.step(NodeRequest::post("/txn", self.acks.query(), &json!({"then": deletes}))?);
+        let then =
+            part.iter().map(|key| TransactionOp::Change { key: key.as_str().into(), change: Change::DELETE });
+        let deletes = Transaction { then: then.collect(), ..Transaction::default() };
+        let request = self.session.step(NodeRequest::post("/txn", self.acks.query(), &deletes)?);
         let response = track(self.deleted, self.session.send(&request)).await?;
         if matches!(response.status, 400 | 413) && part.len() > 1 {
             return Ok(false);

@@ -12,8 +12,9 @@ use crate::cli::output::{emit, shown_key};
 use crate::cli::remote::{Effect, QueryParams, Target, parse};
 use crate::wire::DataPage;
 
-/// Keys that are asked for at a time.
-const PAGE_KEYS: u64 = 1_000;
+/// Keys of the first page, and of one after a skipped directory. Others double, up to the second number.
+const PAGE_KEYS_MIN: u64 = 1_000;
+const PAGE_KEYS_MAX: u64 = 16_000;
 
 #[derive(Args)]
 pub(crate) struct LsArgs {
@@ -35,10 +36,10 @@ pub(crate) async fn ls(args: LsArgs) -> Result<(), CliError> {
     let LsArgs { prefix, delimiter, null, consistency, mut target } = args;
     let (prefix, is_terminal) = (prefix.unwrap_or_default(), io::stdout().is_terminal());
     let consistency = consistency.at(&target);
-    let (mut after, mut last) = (None::<String>, String::new());
+    let (mut after, mut last, mut limit) = (None::<String>, String::new(), PAGE_KEYS_MIN);
     loop {
         let query = QueryParams::default().with("prefix", Some(&prefix)).with("keys_only", Some(true));
-        let query = query.with("limit", Some(PAGE_KEYS)).with("after", after.as_ref());
+        let query = query.with("limit", Some(limit)).with("after", after.as_ref());
         let (url, response) = consistency.read(&target, "/data", query).await?;
         let page: DataPage<IgnoredAny> =
             parse(&response, Effect::Read).map_err(|error| consistency.advise(error))?;
@@ -58,6 +59,7 @@ pub(crate) async fn ls(args: LsArgs) -> Result<(), CliError> {
                 name.clone_into(&mut last);
             }
         }
+        limit = if is_directory { PAGE_KEYS_MIN } else { PAGE_KEYS_MAX.min(limit * 2) };
         // The rest of a directory would add no line.
         let skipped = is_directory.then(|| format!("{last}{}", char::MAX));
         match page.next.map(|next| next.max(skipped.unwrap_or_default())) {
@@ -74,12 +76,12 @@ fn directory_of<'a>(key: &'a str, prefix: &str, delimiter: &str) -> Option<&'a s
 
 /// A key and its terminator. One that holds the terminator would read as two keys, of which a script might delete the wrong one.
 pub(super) fn raw_key(key: &str, is_null: bool) -> Result<String, CliError> {
-    let (end, name, option) = if is_null { ('\0', "NUL", "--json") } else { ('\n', "line break", "--null") };
+    let (end, name, option) = if is_null { ("\0", "NUL", "--json") } else { ("\n", "line break", "--null") };
     match key.contains(end) {
         true => Err(CliError::Failed(format!(
             "the key {} has a {name}: use `quorate ls {option}`",
             shown_key(key)
         ))),
-        false => Ok(format!("{key}{end}")),
+        false => Ok([key, end].concat()),
     }
 }

@@ -31,7 +31,6 @@ pub(crate) const LOCK_EXIT_CODES: &str = "\
 Exit codes: the command's own; 128 + N if signal N killed it; 126 or 127 if it cannot be run; 6 instead of 0 if the \
 lock was lost meanwhile. If the lock was not acquired: 2 usage, 4 timed out, 5 unavailable, 7 no connection";
 
-/// Arguments of `lock`.
 #[derive(Args)]
 pub(crate) struct LockArgs {
     /// The name of the lock: a key that has no other use. While the lock is held, `quorate get NAME` prints the holder
