@@ -39,8 +39,8 @@ part_dependencies() {
 }
 
 part_python() {
-  # h11 has the types that clients/python uses.
-  wheel ruff==0.17.5 mypy==2.4.1 h11==0.16.0
+  # The last three have the types that clients/python uses.
+  wheel ruff==0.17.5 mypy==2.4.1 httptools==0.9.0 msgspec==0.23.0 pybase64==1.6.1
   select_files '*.py' '*.pyi'
   "$tools/bin/ruff" check --no-cache "${files[@]}"
   "$tools/bin/ruff" format --no-cache --diff "${files[@]}"

@@ -29,12 +29,12 @@ wheel --no-compile pytest==9.2.0 httpx==0.29.0 gevent==26.9.0 gunicorn==27.0.1 c
 rm -rf "$tools/dist"
 "$tools/bin/python" -m build --no-isolation --outdir "$tools/dist" clients/python >/dev/null
 "$tools/bin/twine" check --strict "$tools"/dist/*
-wheel --upgrade --no-deps --target "$tools/oldest" h11==0.14.0
+wheel --upgrade --no-deps --target "$tools/oldest" httptools==0.7.1 msgspec==0.19.0 pybase64==1.4.0
 
 export QUORATE_BIN PYTHONPYCACHEPREFIX=$tools/bytecode
 cd clients/python
 "$tools/bin/pytest" --quiet -p no:cacheprovider "$@"
 if [ $# -eq 0 ]; then
-  # What depends on h11, with the oldest version that the package allows.
-  PYTHONPATH=$tools/oldest "$tools/bin/pytest" --quiet -p no:cacheprovider -k "quorum and (socket or tls or read_back)"
+  # What depends on the parsers, with the oldest versions that the package allows.
+  PYTHONPATH=$tools/oldest "$tools/bin/pytest" --quiet -p no:cacheprovider -k "quorum and (socket or tls or read_back or bytes) or test_http"
 fi

@@ -193,12 +193,12 @@ class Interrupt(BaseException):
 
 @both_clients
 def test_a_signal_handler_that_raises_in_any_function(client, tls_node, token_file):
-    """It interrupts each function once, also those of h11 and ssl. Those of asyncio's own would break the loop."""
+    """It interrupts each function once, also those of ssl. Those of asyncio's own would break the loop."""
     url, ca = tls_node
     seen = set()
 
     def interrupt(frame, event, _):
-        is_on_the_way = frame.f_globals.get("__name__", "").partition(".")[0] in ("quorate", "h11", "ssl", "encodings")
+        is_on_the_way = frame.f_globals.get("__name__", "").partition(".")[0] in ("quorate", "ssl", "encodings")
         # At the return, its variables are all set. A generator also returns when it is collected.
         is_generator = frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE)
         if event == "return" and is_on_the_way and not is_generator and frame.f_code not in seen:
@@ -222,7 +222,7 @@ def test_a_signal_handler_that_raises_in_any_function(client, tls_node, token_fi
         assert leaks(error) == []
         if inspect.isawaitable(closing := store.close()):
             asyncio.run(closing)
-    assert {"SSLObject.write", "Connection.send", "_parse"} <= {code.co_qualname for code in seen}
+    assert {"SSLObject.write", "encode_request", "_parse"} <= {code.co_qualname for code in seen}
 
 
 @both_clients

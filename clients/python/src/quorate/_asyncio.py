@@ -13,7 +13,7 @@ from ._core.fork import PerProcess
 from ._core.history import history
 from ._core.hold import Hold, log
 from ._core.session import Session
-from ._core.steps import Steps, Stop, Stopped, public_errors
+from ._core.steps import Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
 from ._errors import LockHeld
 from ._http.tasks import GRACE_S, Driver
@@ -103,8 +103,10 @@ class AsyncClient(BaseClient):
         self._driver = PerProcess(lambda: Driver(settings, closed))
 
     async def _run(self, steps: Steps[T], stop: Stop | None = None) -> T:
-        with public_errors():
+        try:
             return await self._driver.get().run(steps, stop)
+        except Stopped as stopped:
+            raise stopped.public() from None
 
 
 class AsyncWatch(Generic[T]):
@@ -195,8 +197,7 @@ class _Held(BaseHeld[H]):
     async def _acquire(self, hold: H) -> None:
         try:
             if self._join(hold, asyncio.current_task()):
-                with public_errors(unless=hold.has_object):
-                    await self._client._driver.get().run(hold.wait_for_object(), hold.has_object)
+                await self._client._run(hold.wait_for_object(), hold.has_object)
         except BaseException:
             self._leave(hold)
             raise

@@ -14,7 +14,7 @@ from ._core.fork import PerProcess
 from ._core.history import history
 from ._core.hold import Hold
 from ._core.session import Session
-from ._core.steps import Steps, Stop, Stopped, public_errors
+from ._core.steps import Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
 from ._errors import LockHeld
 from ._http.threads import Driver
@@ -120,8 +120,10 @@ class Client(BaseClient):
         self._driver = PerProcess(lambda: Driver(settings, closed))
 
     def _run(self, steps: Steps[T], stop: Stop | None = None) -> T:
-        with public_errors():
+        try:
             return self._driver.get().run(steps, stop)
+        except Stopped as stopped:
+            raise stopped.public() from None
 
 
 class Watch(Generic[T]):
@@ -197,8 +199,7 @@ class _Held(BaseHeld[H]):
     def _acquire(self, hold: H) -> None:
         try:
             if self._join(hold, threading.current_thread()):
-                with public_errors(unless=hold.has_object):
-                    self._client._driver.get().run(hold.wait_for_object(), hold.has_object)
+                self._client._run(hold.wait_for_object(), hold.has_object)
             self._begin(hold, self.lost.set)
             self._keeper = None
             self.lost.clear()

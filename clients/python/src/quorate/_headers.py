@@ -24,7 +24,7 @@ class ExtraHeaders:
 
 
 def _checked(headers: Mapping[str, str]) -> dict[str, str]:
-    """With names in lower case. No error quotes a value, which may be a secret."""
+    """With names in lower case, and a default `user-agent`. No error quotes a value, which may be a secret."""
     if not isinstance(headers, Mapping):
         raise TypeError(f"headers must be a mapping, or a function that returns one, not {type(headers).__name__}")
 
@@ -37,4 +37,4 @@ def _checked(headers: Mapping[str, str]) -> dict[str, str]:
         if not (isinstance(value, str) and value.isascii() and value.isprintable()):
             raise ValueError(f"the header {name} must be a string of printable ASCII characters")
 
-    return {name.lower(): value.strip() for name, value in headers.items()}
+    return {"user-agent": "quorate-python"} | {name.lower(): value.strip() for name, value in headers.items()}

@@ -28,7 +28,8 @@ class Settings:
     ) -> None:
         ca, cert, key = ca or _variable("CA"), cert or _variable("CERT"), key or _variable("KEY")
         self._tls_files = [os.path.abspath(file) if file else None for file in (ca, cert, key)]
-        self._tls = (self._tls_stamp(), _tls(ca, cert, key) if ca or cert or key else _system_tls())
+        self._has_tls_files = any(self._tls_files)
+        self._tls = (self._tls_stamp(), _tls(ca, cert, key) if self._has_tls_files else _system_tls())
         self._tls_problem = ""
 
         problem = "`urls` names no node"
@@ -63,7 +64,7 @@ class Settings:
 
     def tls(self) -> ssl.SSLContext:
         """The files are read again when they change. While they are incomplete or do not match, the old ones count."""
-        if (stamp := self._tls_stamp()) != self._tls[0]:
+        if self._has_tls_files and (stamp := self._tls_stamp()) != self._tls[0]:
             try:
                 self._tls, self._tls_problem = (stamp, _tls(*self._tls_files)), ""
             except ValueError as error:
@@ -88,7 +89,10 @@ class Settings:
             with suppress(OSError, ValueError):
                 if (read := read_token(self._token_file)) != tokens[0]:
                     self._tokens = tokens = (read, tokens[0])
-        return next((token for token in tokens if token != rejected), None)
+        for token in tokens:
+            if token != rejected:
+                return token
+        return None
 
     def leader_url(self, text: str) -> str:
         """The URL of a leader that a node has named. If all given ones are https, no token travels in clear text."""

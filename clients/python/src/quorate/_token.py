@@ -18,7 +18,7 @@ class Token:
         return bool(self._text)
 
     def checked(self) -> "Token":
-        """Returns the token without surrounding whitespace. It goes into a header as it is, past h11's checks."""
+        """Returns the token without surrounding whitespace. It goes into a header as it is."""
         token = Token(self._text.strip() if isinstance(self._text, str) else "")
         if not (token and token._text.isascii() and token._text.isprintable()):
             raise ValueError("a token is a string with one line of printable ASCII characters")

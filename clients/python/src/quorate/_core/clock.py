@@ -11,14 +11,16 @@ SLICE_S = 0.25
 # It leaves the program's seeded generator alone, and differs between forked processes.
 _jitter = random.SystemRandom()
 
+# The clock goes on while the machine is suspended, as a TTL in the cluster does.
+if sys.platform in ("linux", "darwin"):
+    _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-def now() -> float:
-    """Like `time.monotonic`, but it goes on while the machine is suspended, as a TTL in the cluster does."""
-    if sys.platform == "linux":
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    elif sys.platform == "darwin":
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
-    else:
+    def now() -> float:
+        return time.clock_gettime(_CLOCK)
+
+else:
+
+    def now() -> float:
         return time.monotonic()
 
 

@@ -1,12 +1,16 @@
 """Values, bodies and durations as they are on the wire."""
 
-import base64
 import json
 import math
 import re
 from datetime import timedelta
 from typing import Any
+from urllib.parse import quote
 
+import msgspec
+import pybase64
+
+from .._errors import Rejected
 from .._types import Duration, HasId
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -18,9 +22,18 @@ _CALLERS_FIELDS = ("key", "prefix", "lease", "version", "exists")
 # What `json.dumps` makes of a dict key that is no string. Only such a name can occur twice in an object.
 _CONVERTED_NAME = re.compile(rb'"(?:-?[0-9][-+.e0-9]*|true|false|null)":')
 
+# What a query cannot have as it is.
+_RESERVED = re.compile(r"[^-\w.~/]+", re.ASCII)
+
+# Values are written by `json`, because msgspec would store NaN as null, and bytes or sets in a value as something else.
+_to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
+# With `float`, a stored 1e999 is infinity instead of an error. Integers of any size stay exact.
+parse_json = msgspec.json.Decoder(float_hook=float).decode
+
 
 def _dump(value: Any) -> bytes:
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    return _to_json(value).encode()
 
 
 def _reject_collision(fields: list[tuple[str, Any]]) -> None:
@@ -37,55 +50,52 @@ def encode_value(value: Any) -> bytes:
     Bytes go into an envelope, whose mark is the space before its colon. The choice between its two forms must be that
     of the server, because a transaction compares envelopes as JSON.
     """
-    if not isinstance(value, bytes | bytearray | memoryview):
+    if not isinstance(value, (bytes, bytearray, memoryview)):
         text = _dump(value)
         if _CONVERTED_NAME.search(text):
             json.loads(text, object_pairs_hook=_reject_collision)
         return text
 
     data = bytes(value)
-    encoded = b'{"$base64" :"%b"}' % base64.b64encode(data)
+    encoded = b'{"$base64" :"%b"}' % pybase64.b64encode(data)
     try:
-        return min(b'{"$text" :%b}' % _dump(data.decode()), encoded, key=len)
+        return min(b'{"$text" :%b}' % msgspec.json.encode(data.decode()), encoded, key=len)
     except UnicodeDecodeError:
         return encoded
 
 
 def decode_value(found: dict[str, Any]) -> Any:
-    """The value of an entry or an event. Only the node sees the spelling, so only its flag tells bytes from JSON."""
-    value = found.get("value")
-    if not found.get("binary") or value is None:
-        return value
-    form, payload = next(iter(value.items()))
-    return base64.b64decode(payload) if form == "$base64" else payload.encode()
-
-
-def parse_json(text: bytes) -> Any:
-    return json.loads(text, object_pairs_hook=_object if b'"binary":true' in text else None)
-
-
-def _object(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """The first field of an envelope has its bytes, even if a later one has the same name."""
-    return dict(fields + fields[:1] if fields and fields[0][0] in ("$text", "$base64") else fields)
+    """The value of an entry or an event."""
+    encoded = found.get("value_base64")
+    return found.get("value") if encoded is None else pybase64.b64decode(encoded, validate=True)
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:
     """A JSON object without the fields that are `None`. Bytes are JSON text already."""
-    texts = (
-        b'"%b":%b'
-        % (name.encode(), field if isinstance(field, bytes) and name not in _CALLERS_FIELDS else _dump(field))
-        for name, field in fields.items()
-        if field is not None
-    )
-    return b"{%b}" % b",".join(texts)
+    parts: list[bytes] = []
+    for name, field in fields.items():
+        if field is not None:
+            text = field if isinstance(field, bytes) and name not in _CALLERS_FIELDS else _dump(field)
+            parts += (b',"' if parts else b'{"', name.encode(), b'":', text)
+    return b"".join([*parts, b"}"]) if parts else b"{}"
 
 
-def encode_query(query: dict[str, Any]) -> dict[str, str]:
-    """The parameters that are not `None`."""
+def encode_query(query: dict[str, Any]) -> str:
+    """The parameters that are not `None`, each after an ampersand."""
+    text = ""
     for name, value in query.items():
-        if value is not None and not isinstance(value, str | int):
-            raise TypeError(f"{name} cannot be of type {type(value).__name__}")
-    return {name: str(value) for name, value in query.items() if value is not None}
+        if value is not None:
+            if not isinstance(value, (str, int)):
+                raise TypeError(f"{name} cannot be of type {type(value).__name__}")
+            text += f"&{name}={_RESERVED.sub(_escape, str(value))}"
+    return text
+
+
+def _escape(reserved: re.Match[str]) -> str:
+    try:
+        return quote(reserved[0])
+    except UnicodeEncodeError as error:
+        raise Rejected(f"the request is not valid Unicode, and nothing was stored: {error}") from None
 
 
 def seconds(duration: Duration, name: str, *, is_zero_allowed: bool = True) -> float:

@@ -9,7 +9,7 @@ key, and a second lease has no keys.
 """
 
 import math
-import uuid
+import os
 
 from .clock import now
 from .request import Json, Request
@@ -30,7 +30,7 @@ class Creation:
     def send(self, request: Request, deadline: float) -> Steps[Json]:
         """While an earlier request is open, it repeats that one instead."""
         if not self.is_open():
-            request.is_change, request.idempotency_key = True, uuid.uuid4().hex
+            request.is_change, request.idempotency_key = True, os.urandom(16).hex()
             self._request, self.sent_at = request, now()
         return (yield from self.settle(deadline))
 

@@ -38,7 +38,7 @@ _BYTES_PER_S = 1e6
 _DENIED_S, _ROUND_S = 0.05, 1.5
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class _Attempt:
     node: Node
     exchange: Exchange
@@ -93,7 +93,8 @@ class Call:
         # A response may have come since the last round, and may have named a leader.
         if self._in_flight and (body := (yield from self._wait(0))):
             return body
-        self._queue, asked = [*self._queue, *self._nodes.order], set[Node]()
+        self._queue += self._nodes.order
+        asked: set[Node] = set()
         while self._queue and self._may_start():
             node = self._queue.pop(0)
             # The attempts of slow nodes would otherwise overlap until the deadline, and put off the verdict.
@@ -212,8 +213,8 @@ class Call:
 
     def _foreign(self, attempt: _Attempt, reply: Reply) -> _Miss:
         status = reply.status
-        if 300 <= status < 400 and "location" in reply.headers:
-            detail = f"a redirect to {_excerpt(reply.headers['location'].encode('latin-1'), attempt.token)!r}"
+        if 300 <= status < 400 and b"location" in reply.headers:
+            detail = f"a redirect to {_excerpt(reply.headers[b'location'], attempt.token)!r}"
         else:
             detail = repr(_excerpt(reply.content, attempt.token))
 

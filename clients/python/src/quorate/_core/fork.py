@@ -32,6 +32,8 @@ class PerProcess(Generic[T]):
 
     def get(self) -> T:
         process = this_process()
-        if process not in self._values:
-            self._values.setdefault(process, self._make())
-        return self._values[process]
+        try:
+            return self._values[process]
+        except KeyError:
+            pass
+        return self._values.setdefault(process, self._make())

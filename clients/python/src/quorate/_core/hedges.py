@@ -24,7 +24,8 @@ class Hedges:
         self._winner: tuple[float, Node | None] = (-math.inf, None)
 
     def earn(self, node: Node, *, has_overtaken: bool) -> None:
-        self._credit = min(self._credit + 1, _CREDIT_MAX)
+        if self._credit < _CREDIT_MAX:
+            self._credit += 1
         if has_overtaken:
             self._winner = (now(), node)
 

@@ -74,6 +74,13 @@ class Hold(ABC):
 
     def wait_for_object(self) -> Steps[None]:
         """Runs until `has_object` stops it."""
+        try:
+            yield from self._wait_in_line()
+        except Stopped:
+            if not self.has_object.is_set:
+                raise
+
+    def _wait_in_line(self) -> Steps[None]:
         yield Wait(math.inf)
 
     def acquire(self) -> Steps[None]:

@@ -76,7 +76,7 @@ class LockHold(Hold):
         self._timeout = min(self._timeout, max(self._wait, 1))
         return True
 
-    def wait_for_object(self) -> Steps[None]:
+    def _wait_in_line(self) -> Steps[None]:
         end = now() + self._wait
         try:
             yield Wait(end)

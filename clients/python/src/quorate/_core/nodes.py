@@ -3,15 +3,13 @@
 import threading
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._settings import Settings
 from .fork import PerProcess
 
 
-@dataclass(frozen=True, slots=True)
-class Node:
+class Node(NamedTuple):
     url: str
     # A URL that a node has named may lead elsewhere from here. So it is asked only as a part of that node's cluster.
     cluster_id: str | None = None
@@ -27,8 +25,9 @@ class Nodes:
         self._mutex = PerProcess(threading.RLock)
 
     def promote(self, node: Node) -> None:
-        with self._mutex.get():
-            self.order = (node, *(other for other in self.order if other.url != node.url))
+        if self.order[0] != node:
+            with self._mutex.get():
+                self.order = (node, *(other for other in self.order if other.url != node.url))
 
     def demote(self, node: Node, *, has_failed: bool = False) -> None:
         """A leader that was only named by a node is forgotten when it fails."""

@@ -15,11 +15,14 @@ from .steps import Reply, Send
 
 Json = dict[str, Any]
 
+# Their responses have values, and only the node can tell bytes from JSON.
+_SHOWS_VALUES = frozenset(["/read", "/data", "/txn", "/watch", "/history"])
+
 # The stream of a listing ends with the event that has this line. No value has it: each line of data has a prefix.
 _SYNCED = b"\nevent: synced\n"
 
 
-@dataclass
+@dataclass(slots=True)
 class Request:
     path: str
     query: Json = field(default_factory=dict)
@@ -62,21 +65,28 @@ class Request:
     def needs_leader(self) -> bool:
         return self.body is not None or self.query.get("consistency") == "linearizable"
 
-    def to(self, node: Node, token: Token | None, patience: float, retry_age_ms: Callable[[], int | None]) -> Send:
-        query, key = dict(self.query), self.idempotency_key
+    def to(
+        self, node: Node, token: Token | None, patience: float, retry_age_ms: Callable[[], int | None] | None
+    ) -> Send:
+        query = encode_query(self.query)
+        if self.path in _SHOWS_VALUES:
+            query += "&base64=true"
         if self.waits_until is not None:
             wait = max(0.0, self.waits_until - now())
-            query["wait"] = f"{round(wait * 1000)}ms"
+            query += f"&wait={round(wait * 1000)}ms"
             patience += wait
-        headers = {
-            "content-type": None if self.body is None else "application/json",
-            "idempotency-key": json.dumps(key) if key and " " in key else key,
-            "quorate-cluster-id": node.cluster_id,
-            "quorate-history-id": self.history_id,
-        }
-        given = self.headers | {name: value for name, value in headers.items() if value}
+
+        headers = self.headers.copy()
+        if key := self.idempotency_key:
+            headers["idempotency-key"] = json.dumps(key) if " " in key else key
+        if node.cluster_id:
+            headers["quorate-cluster-id"] = node.cluster_id
+        if self.history_id:
+            headers["quorate-history-id"] = self.history_id
+
         until = _SYNCED if self.is_listing else None
-        return Send(node.url, self.path, encode_query(query), given, token, self.body, patience, until, retry_age_ms)
+        query = query and "?" + query[1:]
+        return Send(node.url, self.path, query, headers, token, self.body, patience, until, retry_age_ms)
 
     def parse(self, reply: Reply) -> Json | None:
         """The body, if a node wrote it."""
@@ -89,7 +99,8 @@ class Request:
         return body if isinstance(body, dict) and "node_id" in body else None
 
     def is_subject_of(self, success: Json) -> bool:
-        first = (success.get("results") or [success])[0]
+        results = success.get("results")
+        first = results[0] if results else success
         return self.key is None or first.get("key") == str(self.key)
 
 
@@ -103,6 +114,6 @@ def _parse_listing(reply: Reply) -> Json | None:
             if b"event: put" in lines:
                 events.append({"event": "put", **parse_json(data)})
             elif b"event: synced" in lines:
-                history_id = reply.headers.get("quorate-history-id")
-                return {"events": events, "version": json.loads(data)["version"], "history_id": history_id}
+                history_id = reply.headers.get(b"quorate-history-id", b"").decode("latin-1").strip() or None
+                return {"events": events, "version": parse_json(data)["version"], "history_id": history_id}
     return None

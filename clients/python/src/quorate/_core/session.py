@@ -5,8 +5,8 @@ remembers the highest version that it has seen, so that no node shows it an olde
 """
 
 import logging
+import os
 import threading
-import uuid
 from contextlib import closing, suppress
 from typing import get_args
 
@@ -29,9 +29,11 @@ log = logging.getLogger("quorate")
 # A local read needs no leader, so it spends at most this time at once on asking one for the version.
 _CHECK_S = 1
 
+_CONSISTENCIES = get_args(Consistency)
+
 
 def _checked(consistency: Consistency) -> Consistency:
-    if consistency not in get_args(Consistency):
+    if consistency not in _CONSISTENCIES:
         raise ValueError(f'consistency must be "latest", "session" or "stale", not {consistency!r}')
     return consistency
 
@@ -72,9 +74,10 @@ class Session:
         return self.consistency if consistency is None else _checked(consistency)
 
     def observe(self, version: int) -> None:
-        with self._mutex.get():
-            if version > self.version:
-                self.version = version
+        if version > self.version:
+            with self._mutex.get():
+                if version > self.version:
+                    self.version = version
 
     def send(self, request: Request, deadline: float) -> Steps[Json]:
         """Returns the body of a success."""
@@ -150,7 +153,7 @@ class Session:
         return body
 
     def change(self, request: Request, idempotency_key: str | None, deadline: float) -> Steps[Json]:
-        key = uuid.uuid4().hex if idempotency_key is None else idempotency_key
+        key = os.urandom(16).hex() if idempotency_key is None else idempotency_key
         if not (key.strip() and key.isascii() and key.isprintable()):
             raise ValueError("an idempotency key is 1 to 128 printable ASCII characters")
         request.is_change, request.idempotency_key = True, key

@@ -4,8 +4,7 @@ An operation is a generator. It yields an effect, and the driver sends the resul
 The generator of a cancelled call is closed, so its `finally` clauses run, but can yield nothing more.
 """
 
-from collections.abc import Awaitable, Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeAlias, TypeVar
 
@@ -13,15 +12,15 @@ from .._token import Token
 from .clock import SLICE_S, now
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Reply:
     status: int
-    # A gateway may echo the token in either.
-    headers: Mapping[str, str] = field(repr=False)
+    # A gateway may echo the token in either. The names of the headers are in lower case.
+    headers: Mapping[bytes, bytes] = field(repr=False)
     content: bytes = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Failure:
     """No complete response has come. A lasting failure, such as an untrusted certificate, is not worth a retry."""
 
@@ -42,13 +41,14 @@ class Exchange(Protocol):
         """Ends it without waiting. Returns whether the node may have got the request."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Send:
-    """Starts a request, a POST if it has a body. Its result is the `Exchange`."""
+    """Starts a request, a POST of JSON if it has a body. Its result is the `Exchange`."""
 
     node: str
     path: str
-    query: dict[str, str]
+    # Percent-encoded, with its question mark.
+    query: str
     # The caller's own may hold a secret.
     headers: dict[str, str] = field(repr=False)
     token: Token | None
@@ -58,19 +58,21 @@ class Send:
     # The response is a stream of events, which is read up to the end of the event that has this line.
     until: bytes | None
     # The `quorate-retry-age`, if any. It is asked for once the connection stands, which may take seconds.
-    retry_age_ms: Callable[[], int | None]
+    retry_age_ms: Callable[[], int | None] | None
 
 
 class Turn:
     """A call's place in the line. The driver that waits for it sets `wake`."""
 
+    __slots__ = ("deadline", "has_come", "wake")
+
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
         self.has_come = False
-        self.wake: Callable[[], object] = lambda: None
+        self.wake: Callable[[], object] | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Wait:
     """Waits until a time, until the turn has come, or until one of the exchanges has a result."""
 
@@ -78,14 +80,22 @@ class Wait:
     exchanges: Sequence[Exchange] = ()
     turn: Turn | None = None
 
-    def next_slice(self) -> float:
-        """For how long the driver may sleep now; 0 once the wait is over."""
-        is_done = any(exchange.result for exchange in self.exchanges) or (self.turn and self.turn.has_come)
+    def next_look(self) -> float | None:
+        """Until when the driver may sleep now; `None` once the wait is over."""
+        for exchange in self.exchanges:
+            if exchange.result:
+                return None
+
+        time = now()
+        if time >= self.until or (self.turn and self.turn.has_come):
+            return None
+
         # Thousands may wait for a turn, and the calls ahead of them watch the clock.
-        return 0 if is_done else max(0, min(self.until - now(), SLICE_S * (20 if self.turn else 1)))
+        end_of_slice = time + (20 * SLICE_S if self.turn else SLICE_S)
+        return end_of_slice if end_of_slice < self.until else self.until
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Await:
     """The result of the user's own coroutine."""
 
@@ -100,14 +110,9 @@ Steps: TypeAlias = Generator[Effect, Any, T]
 class Stopped(Exception):
     """A `Stop` has ended the steps."""
 
-
-@contextmanager
-def public_errors(unless: "Stop | None" = None) -> Iterator[None]:
-    try:
-        yield
-    except Stopped as stopped:
-        if not (unless and unless.is_set):
-            raise RuntimeError(str(stopped)) from None
+    def public(self) -> RuntimeError:
+        """What the user's program gets instead."""
+        return RuntimeError(str(self))
 
 
 class Stop:
@@ -116,21 +121,14 @@ class Stop:
     def __init__(self, message: str) -> None:
         self.message = message
         self.is_set = False
-        self._wakers: set[Callable[[], None]] = set()
+        # A driver adds one while it sleeps, and looks at `is_set` after that.
+        self.wakers: set[Callable[[], object]] = set()
 
     def set(self) -> None:
         self.is_set = True
-        for wake in self._wakers.copy():
+        for wake in self.wakers.copy():
             wake()
 
     def check(self) -> None:
         if self.is_set:
             raise Stopped(self.message)
-
-    @contextmanager
-    def waking(self, wake: Callable[[], None]) -> Iterator[None]:
-        self._wakers.add(wake)
-        try:
-            yield
-        finally:
-            self._wakers.discard(wake)

@@ -69,7 +69,7 @@ class Ticket:
             places: list[tuple[int, str]] = [
                 (found["value"] or found["version"], key)
                 for key, found in listing["data"].items()
-                if type(found["value"]) is int and key != self.key and "#" not in key.removeprefix(self._prefix)
+                if type(found.get("value")) is int and key != self.key and "#" not in key.removeprefix(self._prefix)
             ]
             if earlier := [place for place in places if place < (self._rank or math.inf, self.key)]:
                 return max(earlier)[1]

@@ -21,25 +21,37 @@ CALLS_MAX = 100
 class Turns:
     def __init__(self) -> None:
         self._line: list[Turn] = []
+        # Those of the line that have found it full. Each joins before it looks for room, so none is overlooked.
+        self._waiting: set[Turn] = set()
 
     def run(self, steps: Steps[T], deadline: float) -> Steps[T]:
         """The steps must not wait for another turn, or run the user's code."""
         turn = Turn(deadline)
         try:
             self._line.append(turn)
+            if len(self._line) > CALLS_MAX:
+                yield from self._wait(turn)
+            turn.has_come = True
+            return (yield from steps)
+        finally:
+            self._remove(turn)
+            if self._waiting:
+                self._admit()
+
+    def _wait(self, turn: Turn) -> Steps[None]:
+        try:
+            self._waiting.add(turn)
             self._admit()
             # While Python exits, the threads that are ahead no longer run.
             if not (turn.has_come or sys.is_finalizing()):
                 # A start without the time for a response would end in an unknown outcome.
-                last_start = deadline - (deadline - now()) / 10
+                last_start = turn.deadline - (turn.deadline - now()) / 10
                 yield Wait(last_start, turn=turn)
                 if now() >= last_start:
                     message = f"the request was not sent in time, and nothing was stored: {CALLS_MAX} other calls"
                     raise Unavailable(f"{message} are in flight; make fewer at once, or raise the timeout")
-            return (yield from steps)
         finally:
-            self._remove(turn)
-            self._admit()
+            self._waiting.discard(turn)
 
     def _admit(self) -> None:
         # The tasks of an event loop that has stopped never leave by themselves.
@@ -48,10 +60,13 @@ class Turns:
         for turn in self._line[:CALLS_MAX]:
             if not turn.has_come:
                 turn.has_come = True
-                # Its event loop may be closed.
-                with suppress(RuntimeError):
-                    turn.wake()
+                if turn.wake:
+                    # Its event loop may be closed.
+                    with suppress(RuntimeError):
+                        turn.wake()
 
     def _remove(self, turn: Turn) -> None:
-        with suppress(ValueError):
+        try:
             self._line.remove(turn)
+        except ValueError:
+            pass

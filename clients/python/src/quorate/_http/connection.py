@@ -4,24 +4,25 @@ import socket
 import ssl
 from contextlib import suppress
 
-import h11
-
 from .._core.clock import now
+from .message import ResponseReader
 from .readiness import Interest, Io, check_time, pass_on_foreign
 
 _CHUNK_BYTES = 100 * 1024
 
 
 class Connection:
-    def __init__(self, sock: socket.socket) -> None:
-        self.http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_CHUNK_BYTES)
+    def __init__(self, sock: socket.socket, context: ssl.SSLContext) -> None:
+        self.context = context
+        self.response = ResponseReader()
         self._socket = sock
+        self._descriptors = (sock.fileno(),)
         # TLS runs in memory: unlike an `SSLSocket`, that works with any kind of socket, such as gevent's.
         self._tls: ssl.SSLObject | None = None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
 
-    def start_tls(self, context: ssl.SSLContext, host: bytes, patience: float) -> Io[None]:
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+    def start_tls(self, host: bytes, patience: float) -> Io[None]:
+        self._tls = self.context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
         while True:
             try:
                 return self._tls.do_handshake()
@@ -41,54 +42,58 @@ class Connection:
             while rest:
                 rest = rest[self._tls.write(rest) :]
             data = memoryview(self._outgoing.read())
-        yield from self._send(data, patience)
+        return self._send(data, patience)
 
     def read(self, patience: float) -> Io[bytes]:
         """Returns nothing at the end of the stream."""
-        while self._tls:
-            try:
-                return self._tls.read(_CHUNK_BYTES)
-            except ssl.SSLWantReadError:
-                pass
-            except ssl.SSLEOFError:
-                return b""
-            yield from self._feed_tls(patience)
-        return (yield from self._receive(patience))
+        return self._decrypt(self._tls, patience) if self._tls else self._receive(patience)
 
     def is_quiet(self) -> bool:
         """Whatever arrives between two requests means that the node has closed the connection."""
         try:
             self._socket.recv(1)
+        except BlockingIOError:
+            return not (self._tls and (self._incoming.pending or self._tls.pending()))
         except OSError as error:
             pass_on_foreign(error)
-            return isinstance(error, BlockingIOError) and not (self._incoming.pending or self.http.trailing_data[0])
         return False
 
     def close(self) -> None:
         with suppress(OSError):
             self._socket.close()
 
+    def _decrypt(self, tls: ssl.SSLObject, patience: float) -> Io[bytes]:
+        while True:
+            try:
+                return tls.read(_CHUNK_BYTES)
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLEOFError:
+                return b""
+            yield from self._feed_tls(patience)
+
     def _feed_tls(self, patience: float) -> Io[None]:
-        yield from self._send(self._outgoing.read(), patience)
+        yield from self._send(memoryview(self._outgoing.read()), patience)
         if data := (yield from self._receive(patience)):
             self._incoming.write(data)
         else:
             self._incoming.write_eof()
 
-    def _send(self, data: bytes | memoryview, patience: float) -> Io[None]:
-        rest, until = memoryview(data), now() + patience
+    def _send(self, rest: memoryview, patience: float) -> Io[None]:
+        until = None
         while rest:
             try:
-                rest, until = rest[self._socket.send(rest) :], now() + patience
+                rest, until = rest[self._socket.send(rest) :], None
             except BlockingIOError:
+                until = until or now() + patience
                 check_time(until)
-                yield Interest(until, writers=[self._socket.fileno()])
+                yield Interest(until, writers=self._descriptors)
 
     def _receive(self, patience: float) -> Io[bytes]:
         until = now() + patience
         while True:
             # First, so that even an endless response lets the caller look at its deadline.
-            yield Interest(until, readers=[self._socket.fileno()])
+            yield Interest(until, self._descriptors)
             try:
                 return self._socket.recv(_CHUNK_BYTES)
             except BlockingIOError:

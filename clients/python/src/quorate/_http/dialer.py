@@ -73,7 +73,7 @@ class Dialer:
                         pending.append(_begin(*addresses.pop(0)))
                         until, end = now() + _STAGGER_S, now() + patience
                     for sock in pending:
-                        if block(Interest(0, writers=[sock.fileno()])):
+                        if block(Interest(0, writers=(sock.fileno(),))):
                             pending.remove(sock)
                             return _finish(sock)
                 except OSError as error:
@@ -82,7 +82,7 @@ class Dialer:
                     continue
                 if not addresses:
                     check_time(until := end)
-                yield Interest(until, writers=[sock.fileno() for sock in pending])
+                yield Interest(until, writers=tuple(sock.fileno() for sock in pending))
             raise failure
         finally:
             for sock in pending:

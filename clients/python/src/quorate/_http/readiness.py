@@ -1,21 +1,27 @@
 """What a request waits for between two steps, and how a thread waits for it."""
 
 import errno
+import math
 import select
 import time
-from collections.abc import Generator, Sequence
-from typing import NamedTuple, TypeAlias, TypeVar
+from collections.abc import Generator
+from dataclasses import dataclass
+from typing import TypeAlias, TypeVar
 
 from .._core.clock import now
 from .greenlets import for_this_thread
 
 
-class Interest(NamedTuple):
+@dataclass(slots=True)
+class Interest:
     """The next step is due at `until`, or when one of the descriptors is ready. An earlier one does no harm."""
 
     until: float
-    readers: Sequence[int] = ()
-    writers: Sequence[int] = ()
+    readers: tuple[int, ...] = ()
+    writers: tuple[int, ...] = ()
+
+    def merge(self, other: "Interest") -> "Interest":
+        return Interest(min(self.until, other.until), self.readers + other.readers, self.writers + other.writers)
 
 
 T = TypeVar("T")
@@ -33,10 +39,12 @@ def pass_on_foreign(error: Exception) -> None:
         raise error
 
 
-def block(interest: Interest) -> bool:
+def block(interest: Interest, longest: float = math.inf) -> bool:
     """Returns whether a descriptor is ready, or has failed."""
-    until, readers, writers = interest
-    seconds = max(0, until - now())
+    readers, writers = interest.readers, interest.writers
+    left = interest.until - now()
+    seconds = longest if left > longest else max(0, left)
+
     # `select` cannot take a descriptor above 1023, and Windows has no `poll`.
     if new_poll := for_this_thread(select, "poll"):
         poll = new_poll()

@@ -2,13 +2,11 @@
 
 import asyncio
 import concurrent.futures
-import functools
 from collections.abc import Callable, Coroutine
-from contextlib import ExitStack, closing
 from typing import Any, TypeVar
 
 from .._core.clock import now
-from .._core.steps import Await, Effect, Send, Steps, Stop
+from .._core.steps import Await, Effect, Send, Steps, Stop, Stopped
 from .._settings import Settings
 from .exchange import HttpExchange, advance
 from .pool import Pool
@@ -18,6 +16,24 @@ T = TypeVar("T")
 
 # How long a caller that is leaving waits for what is cleaned up in the background.
 GRACE_S = 0.25
+
+
+class _Sleeper:
+    """Wakes the task of one call."""
+
+    __slots__ = ("loop", "woken")
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.woken: asyncio.Future[None] | None = None
+
+    def wake(self) -> None:
+        if self.woken and not self.woken.done():
+            self.woken.set_result(None)
+
+    def wake_from_thread(self) -> None:
+        """A lookup ends in another thread, and so may the call that makes room."""
+        self.loop.call_soon_threadsafe(self.wake)
 
 
 class Driver:
@@ -30,56 +46,68 @@ class Driver:
         self._cleanups: set[asyncio.Task[Any]] = set()
 
     async def run(self, steps: Steps[T], stop: Stop | None = None) -> T:
-        woken, stop = asyncio.Event(), stop or self._closed
+        closed = self._closed
+        stop = stop or closed
+        sleeper = _Sleeper()
         exchanges: list[HttpExchange] = []
         resume: Callable[[Any], Effect] = steps.send
         result: Any = None
-        with closing(steps), self._closed.waking(woken.set), stop.waking(woken.set):
+        try:
+            closed.wakers.add(sleeper.wake)
+            stop.wakers.add(sleeper.wake)
             while True:
                 try:
                     effect = resume(result)
                 except StopIteration as end:
                     value: T = end.value
                     return value
+
+                resume, result = steps.send, None
                 try:
-                    resume, result = steps.send, await self._perform(effect, exchanges, stop, woken)
+                    while True:
+                        if isinstance(effect, Await):
+                            result = await effect.awaitable
+                            break
+                        if closed.is_set or stop.is_set:
+                            raise Stopped(closed.message if closed.is_set else stop.message)
+                        if isinstance(effect, Send):
+                            result = HttpExchange(effect, self._pool, self._settings.tls(), sleeper.wake_from_thread)
+                            exchanges.append(result)
+                            break
+                        if effect.turn:
+                            effect.turn.wake = sleeper.wake_from_thread
+                        if not (interest := advance(exchanges, effect)):
+                            break
+                        await self._sleep(interest, sleeper)
                 except Exception as error:
                     resume, result = steps.throw, error
+        finally:
+            closed.wakers.discard(sleeper.wake)
+            stop.wakers.discard(sleeper.wake)
+            steps.close()
 
-    async def _perform(self, effect: Effect, exchanges: list[HttpExchange], stop: Stop, woken: asyncio.Event) -> Any:
-        if isinstance(effect, Await):
-            return await effect.awaitable
-        # A lookup ends in another thread, and so may the call that makes room.
-        wake = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
-        while True:
-            self._closed.check()
-            stop.check()
-            if isinstance(effect, Send):
-                exchanges.append(HttpExchange(effect, self._pool, self._settings.tls(), wake))
-                return exchanges[-1]
-            if effect.turn:
-                effect.turn.wake = wake
-            if not (interest := advance(exchanges, effect)):
-                return None
-            await self._sleep(interest, woken)
-
-    async def _sleep(self, interest: Interest, woken: asyncio.Event) -> None:
-        loop = asyncio.get_running_loop()
-        woken.clear()
-        with ExitStack() as undo:
-            undo.callback(loop.call_later(interest.until - now(), woken.set).cancel)
-            try:
+    async def _sleep(self, interest: Interest, sleeper: _Sleeper) -> None:
+        loop, wake = sleeper.loop, sleeper.wake
+        sleeper.woken = loop.create_future()
+        timer = loop.call_later(interest.until - now(), wake)
+        is_watched = True
+        try:
+            for reader in interest.readers:
+                loop.add_reader(reader, wake)
+            for writer in interest.writers:
+                loop.add_writer(writer, wake)
+            await sleeper.woken
+        except NotImplementedError:
+            is_watched = False
+            self._watchers = self._watchers or concurrent.futures.ThreadPoolExecutor(1024, "quorate sockets")
+            await loop.run_in_executor(self._watchers, block, interest)
+        finally:
+            timer.cancel()
+            if is_watched:
                 for reader in interest.readers:
-                    loop.add_reader(reader, woken.set)
-                    undo.callback(loop.remove_reader, reader)
+                    loop.remove_reader(reader)
                 for writer in interest.writers:
-                    loop.add_writer(writer, woken.set)
-                    undo.callback(loop.remove_writer, writer)
-            except NotImplementedError:
-                self._watchers = self._watchers or concurrent.futures.ThreadPoolExecutor(1024, "quorate sockets")
-                await loop.run_in_executor(self._watchers, block, interest)
-            else:
-                await woken.wait()
+                    loop.remove_writer(writer)
 
     def clean_up(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs it to its end, whatever becomes of the caller. `close` waits for it."""

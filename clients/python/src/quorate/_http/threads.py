@@ -4,11 +4,11 @@ import functools
 import queue
 import select
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._core.clock import now
-from .._core.steps import Await, Effect, Send, Steps, Stop
+from .._core.steps import Effect, Send, Steps, Stop, Stopped, Turn, Wait
 from .._settings import Settings
 from .exchange import HttpExchange, advance
 from .greenlets import for_this_thread
@@ -27,44 +27,59 @@ class Driver:
         self._pool = Pool()
 
     def run(self, steps: Steps[T], stop: Stop | None = None) -> T:
-        # Unlike an event, this queue may be used by a signal handler that has interrupted its reader.
-        wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
-        wake, stop = functools.partial(wakeups.put, None), stop or self._closed
+        closed = self._closed
+        stop = stop or closed
         exchanges: list[HttpExchange] = []
-
-        def perform(effect: Effect) -> Any:
-            if isinstance(effect, Await):
-                raise TypeError("the function has returned an awaitable: use AsyncClient")
-            while True:
-                self._closed.check()
-                stop.check()
-                if isinstance(effect, Send):
-                    exchanges.append(HttpExchange(effect, self._pool, self._settings.tls()))
-                    return exchanges[-1]
-                if effect.turn:
-                    effect.turn.wake = wake
-                if not (interest := advance(exchanges, effect)):
-                    return None
-                # Where gevent has patched only the sockets, the queue would block the greenlets that are ahead.
-                if exchanges or (effect.turn and for_this_thread(select, "select") is not select.select):
-                    block(interest._replace(until=min(interest.until, now() + _STOP_S)))
-                else:
-                    with suppress(queue.Empty):
-                        wakeups.get(timeout=max(0, interest.until - now()))
-
         resume: Callable[[Any], Effect] = steps.send
         result: Any = None
-        with closing(steps), self._closed.waking(wake), stop.waking(wake):
+        try:
             while True:
                 try:
                     effect = resume(result)
                 except StopIteration as end:
                     value: T = end.value
                     return value
+
+                resume, result = steps.send, None
                 try:
-                    resume, result = steps.send, perform(effect)
+                    while True:
+                        if closed.is_set or stop.is_set:
+                            raise Stopped(closed.message if closed.is_set else stop.message)
+                        if isinstance(effect, Send):
+                            result = HttpExchange(effect, self._pool, self._settings.tls())
+                            exchanges.append(result)
+                            break
+                        if not isinstance(effect, Wait):
+                            raise TypeError("the function has returned an awaitable: use AsyncClient")
+                        if not (interest := advance(exchanges, effect)):
+                            break
+                        # Where gevent has patched only the sockets, a queue would block the greenlets that are ahead.
+                        if exchanges or (effect.turn and for_this_thread(select, "select") is not select.select):
+                            block(interest, _STOP_S)
+                        else:
+                            self._sleep(interest.until, effect.turn, stop)
                 except Exception as error:
                     resume, result = steps.throw, error
+        finally:
+            steps.close()
+
+    def _sleep(self, until: float, turn: Turn | None, stop: Stop) -> None:
+        """Ends early at a stop, or when the turn comes."""
+        # Unlike an event, this queue may be used by a signal handler that has interrupted its reader.
+        wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
+        wake = functools.partial(wakeups.put, None)
+        if turn:
+            turn.wake = wake
+
+        try:
+            self._closed.wakers.add(wake)
+            stop.wakers.add(wake)
+            if not (self._closed.is_set or stop.is_set or (turn and turn.has_come)):
+                with suppress(queue.Empty):
+                    wakeups.get(timeout=max(0, until - now()))
+        finally:
+            self._closed.wakers.discard(wake)
+            stop.wakers.discard(wake)
 
     def close(self) -> None:
         self._closed.set()
