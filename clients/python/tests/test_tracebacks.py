@@ -201,7 +201,9 @@ def test_a_signal_handler_that_raises_in_any_function(client, tls_node, token_fi
         is_on_the_way = frame.f_globals.get("__name__", "").partition(".")[0] in ("quorate", "ssl", "encodings")
         # At the return, its variables are all set. A generator also returns when it is collected.
         is_generator = frame.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE)
-        if event == "return" and is_on_the_way and not is_generator and frame.f_code not in seen:
+        # Outside of the task, the loop would only log the exception.
+        is_new = frame.f_code not in seen and asyncio.current_task()
+        if event == "return" and is_on_the_way and not is_generator and is_new:
             seen.add(frame.f_code)
             raise Interrupt
 

@@ -90,9 +90,9 @@ class BaseHeld(Generic[H]):
         self._new_hold, self._hold = new_hold, new_hold()
         self._hold.stop.set()
         # Each acquisition with its caller, the present one first. Without a mutex, so a signal handler may release.
-        self._line = PerProcess(dict[H, object])
+        self._line: PerProcess[dict[H, object]] = PerProcess(dict)
         # The same for the `with` blocks that have not ended, even if they have released early.
-        self._blocks = PerProcess(dict[H, object])
+        self._blocks: PerProcess[dict[H, object]] = PerProcess(dict)
 
     def owned(self) -> bool:
         """Whether this object has acquired it in this process, and has neither released nor lost it."""

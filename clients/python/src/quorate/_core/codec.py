@@ -1,5 +1,6 @@
 """Values, bodies and durations as they are on the wire."""
 
+import dataclasses
 import json
 import math
 import re
@@ -11,7 +12,7 @@ import msgspec
 import pybase64
 
 from .._errors import Rejected
-from .._types import Duration, HasId
+from .._types import Duration, Entry, HasId
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _AMOUNT = r"(\d+(?:\.\d+)?)(ms|s|m|h|d)"
@@ -30,6 +31,9 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 
 # With `float`, a stored 1e999 is infinity instead of an error. Integers of any size stay exact.
 parse_json = msgspec.json.Decoder(float_hook=float).decode
+
+# The constructor of a frozen dataclass takes twice as long as these, and most of the time of a listing.
+_set_key, _set_value, _set_version, _set_ttl = (vars(Entry)[field.name].__set__ for field in dataclasses.fields(Entry))
 
 
 def _dump(value: Any) -> bytes:
@@ -68,6 +72,19 @@ def decode_value(found: dict[str, Any]) -> Any:
     """The value of an entry or an event."""
     encoded = found.get("value_base64")
     return found.get("value") if encoded is None else pybase64.b64decode(encoded, validate=True)
+
+
+def decode_ttl(found: dict[str, Any]) -> float | None:
+    return found["expires_in_ms"] / 1000 if "expires_in_ms" in found else None
+
+
+def decode_entry(key: str, found: dict[str, Any]) -> Entry:
+    entry = object.__new__(Entry)
+    _set_key(entry, key)
+    _set_value(entry, decode_value(found))
+    _set_version(entry, found["version"])
+    _set_ttl(entry, decode_ttl(found))
+    return entry
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:

@@ -17,6 +17,7 @@ after any other response of its own, it may have.
 
 import functools
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
@@ -66,18 +67,20 @@ class Call:
     """The attempts of one request. Run `round` until it returns a body or raises, and `close` it in any case."""
 
     def __init__(self, nodes: Nodes, hedges: Hedges, request: Request, deadline: float, patience: float) -> None:
-        self._nodes, self._request, self._deadline = nodes, request, deadline
-        time = max(0, deadline - max(now(), request.waits_until or 0))
-        self._patience = min(request.patience, max(patience, time / 3))
-        # Even a short call gets to every node.
-        hedge = min(_HEDGE_S + len(request.body or b"") / _BYTES_PER_S, time / (len(nodes.order) + 1))
-        self._first_hedge = self._hedge = hedge if request.is_repeatable else math.inf
-        if request.is_local:
-            self._first_hedge, self._hedge = min(_FROZEN_S, time / 3), min(_PAST_FROZEN_S, hedge / 2)
+        self._nodes = nodes
+        self._hedges = hedges
+        self._request = request
+        self._deadline = deadline
+        self._began_at = now()
+
+        self._time = max(0, deadline - max(self._began_at, request.waits_until or 0))
+        third = self._time / 3
+        self._patience = min(request.patience, patience if patience > third else third)
         # An attempt without the time for a response could only turn a rejection into an unknown outcome.
-        self._last_start = deadline - min(self._patience, time / 3) / 4
-        self._backoff = pauses()
-        self._hedges, self._began_at = hedges, now()
+        self._last_start = deadline - (self._patience if self._patience < third else third) / 4
+        self._node_count = len(nodes.order)
+
+        self._backoff: Iterator[float] | None = None
         self._queue: list[Node] = []
         self._in_flight: dict[Node, _Attempt] = {}
         self._misses: dict[Node, _Miss] = {}
@@ -89,7 +92,7 @@ class Call:
     def round(self) -> Steps[Json | None]:
         """Asks each node that has no attempt in flight. Returns the body of a success."""
         # So many attempts may be in flight without a new hedge: it is free to replace one that has failed.
-        allowed, began_at = max(1, len(self._in_flight)), now()
+        allowed, began_at = len(self._in_flight) or 1, now()
         # A response may have come since the last round, and may have named a leader.
         if self._in_flight and (body := (yield from self._wait(0))):
             return body
@@ -111,12 +114,14 @@ class Call:
                             return (yield from self._end_round(0))
                         continue
                     node = winner
-                allowed = max(allowed, len(self._in_flight) + 1)
+                if len(self._in_flight) >= allowed:
+                    allowed = len(self._in_flight) + 1
                 asked.add(node)
                 yield from self._start(node, self._nodes.settings.token())
                 while node in self._in_flight and now() < (until := self._hedge_at(self._in_flight[node])):
                     if body := (yield from self._wait(until)):
                         return body
+        self._backoff = self._backoff or pauses()
         return (yield from self._end_round(next(self._backoff)))
 
     def _end_round(self, pause: float) -> Steps[Json | None]:
@@ -138,28 +143,42 @@ class Call:
                 self._nodes.demote(node)
 
     def _may_start(self) -> bool:
-        if self._rejection or (self._request.may_be_applied and not self._request.is_repeatable):
+        if self._rejection or (not self._request.is_repeatable and self._request.may_be_applied):
             return False
-        return now() < self._last_start or not (self._misses or self._in_flight)
+        return not (self._misses or self._in_flight) or now() < self._last_start
 
     def _end(self) -> float:
         """The listing for a watch takes as long as it keeps arriving."""
-        is_arriving = any(attempt.exchange.heard_at for attempt in self._in_flight.values())
-        return math.inf if self._request.is_listing and is_arriving else self._deadline
+        if self._request.is_listing and any(attempt.exchange.heard_at for attempt in self._in_flight.values()):
+            return math.inf
+        return self._deadline
 
     def _hedge_at(self, attempt: _Attempt) -> float:
-        hedge = self._first_hedge if len(self._in_flight) == 1 else self._hedge
-        return min(max(attempt.due_at, attempt.exchange.heard_at) + hedge, self._end())
+        heard_at = attempt.exchange.heard_at
+        silent_since = heard_at if heard_at > attempt.due_at else attempt.due_at
+        return min(silent_since + self._hedge_delay(), self._end())
+
+    def _hedge_delay(self) -> float:
+        request = self._request
+        if request.is_local and len(self._in_flight) == 1:
+            return min(_FROZEN_S, self._time / 3)
+
+        # Even a short call gets to every node.
+        delay = min(_HEDGE_S + len(request.body or b"") / _BYTES_PER_S, self._time / (self._node_count + 1))
+        if request.is_local:
+            return min(_PAST_FROZEN_S, delay / 2)
+        return delay if request.is_repeatable else math.inf
 
     def _start(self, node: Node, token: Token | None) -> Steps[None]:
-        began_at = now()
-        exchange = yield self._request.to(node, token, self._patience, functools.partial(self._retry_age_ms, node))
-        self._in_flight[node] = _Attempt(node, exchange, token, began_at, max(began_at, self._request.waits_until or 0))
+        request, began_at = self._request, now()
+        retry_age_ms = functools.partial(self._retry_age_ms, node) if request.sends_age else None
+        exchange = yield request.to(node, token, self._patience, retry_age_ms)
+
+        due_at = began_at if request.waits_until is None else max(began_at, request.waits_until)
+        self._in_flight[node] = _Attempt(node, exchange, token, began_at, due_at)
 
     def _retry_age_ms(self, node: Node) -> int | None:
         """For the attempt at `node`: the age of the first other one that may be stored, be it still in flight."""
-        if not self._request.sends_age:
-            return None
         others = [attempt.began_at for attempt in self._in_flight.values() if attempt.node != node]
         since = min([self._request.in_doubt_since, *others])
         return None if since == math.inf else math.ceil((now() - since) * 1000)
@@ -172,13 +191,18 @@ class Call:
             if result is None:
                 continue
             del self._in_flight[node]
-            if isinstance(result, Reply) and (result.status < 300 or result.status in (404, 412)):
-                self._hedges.earn(node, has_overtaken=attempts[0].exchange.result is None)
-            if isinstance(result, Reply) and result.status == 401 and (token := self._other_token(attempt)):
+            outcome: Json | _Miss
+            if isinstance(result, Failure):
+                outcome = self._failed(attempt, result)
+            elif result.status == 401 and (token := self._other_token(attempt)):
                 self._misses[node] = _Miss(Rejected("the token is unknown", code="unauthorized", status=401))
                 yield from self._start(node, token)
                 continue
-            outcome = self._failed(attempt, result) if isinstance(result, Failure) else self._judge(attempt, result)
+            else:
+                if result.status < 300 or result.status in (404, 412):
+                    self._hedges.earn(node, has_overtaken=attempts[0].exchange.result is None)
+                outcome = self._judge(attempt, result)
+
             if not isinstance(outcome, _Miss):
                 return outcome
             self._misses[node] = outcome

@@ -3,6 +3,7 @@
 import inspect
 from collections.abc import Callable
 from dataclasses import replace
+from operator import attrgetter
 from typing import Any
 
 from .._errors import Conflict, Rejected, Unavailable
@@ -15,7 +16,7 @@ from .._types import (
     Quorum,
 )
 from .clock import now, pauses
-from .codec import decode_value, duration_text, encode_object, encode_value, lease_id, seconds
+from .codec import decode_entry, decode_ttl, decode_value, duration_text, encode_object, encode_value, lease_id, seconds
 from .request import Json, Request
 from .session import Session
 from .steps import Await, Steps, Wait
@@ -36,11 +37,7 @@ def get(
     - "stale": whatever the node has.
     """
     found = yield from _read(session, key, session.resolve(consistency), session.deadline(timeout))
-    return Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) if found else None
-
-
-def _ttl(found: Json) -> float | None:
-    return found["expires_in_ms"] / 1000 if "expires_in_ms" in found else None
+    return decode_entry(key, found) if found else None
 
 
 def _read(session: Session, key: str, consistency: Consistency, deadline: float) -> Steps[Json]:
@@ -78,11 +75,10 @@ def list_entries(
     """
     query = {"prefix": prefix, "after": after, "limit": limit, "expiry": expiry or None}
     listing = yield from session.read(Request("/data", query), session.resolve(consistency), session.deadline(timeout))
-    entries = [
-        Entry(key, decode_value(found), found["version"], ttl=_ttl(found)) for key, found in listing["data"].items()
-    ]
+    data = listing["data"]
+    entries = list(map(decode_entry, data, data.values()))
     # A quorum-mode follower may hold entries above its own version.
-    session.observe(max((entry.version for entry in entries), default=0))
+    session.observe(max(map(attrgetter("version"), entries), default=0))
     return entries
 
 
@@ -243,7 +239,7 @@ def update(
     while True:
         found = yield from _read(session, key, consistency, end or session.deadline())
         read_at, is_leased = now(), found.get("leased")
-        left = None if is_leased else _ttl(found)
+        left = None if is_leased else decode_ttl(found)
         value = function(decode_value(found))
         if inspect.isawaitable(value):
             value = yield Await(value)

@@ -11,7 +11,6 @@ next holder may get the same one.
 
 import math
 import os
-import secrets
 import socket
 
 from .._errors import LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected, Unavailable
@@ -43,14 +42,14 @@ class LockHold(Hold):
         self._wait = math.inf if wait is None else seconds(wait, "wait")
         # Even a single try fails over for this long, like any call.
         self._timeout = session.timeout
-        self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, secrets.token_hex(8))
+        self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, os.urandom(8).hex())
         self._ticket = Ticket(session, name, self._own.id, self._own.value, self.ttl, self.patience)
         self._token: int | None = None
         self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
         self._write = Put(name, self._held.value, ttl=self.ttl)
         self._is_written = False
         self._written_at = 0.0
-        self._said = set[str]()
+        self._said: set[str] = set()
 
     def __str__(self) -> str:
         return f"lock {self.name}"

@@ -7,7 +7,7 @@ remembers the highest version that it has seen, so that no node shows it an olde
 import logging
 import os
 import threading
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import get_args
 
 from .._errors import Conflict, Rejected
@@ -87,20 +87,23 @@ class Session:
             return steps
         return (self._read_turns if request.is_local else self._turns).get().run(steps, deadline)
 
-    def _call(self, request: Request, deadline: float) -> closing[Call]:
+    def _call(self, request: Request, deadline: float) -> Call:
         # Once for all attempts, so that an exception of the caller's function leaves no change in doubt.
         request.headers = self._headers.current()
         hedges = self._read_hedges if request.is_local else self._hedges
-        return closing(Call(self.nodes, hedges, request, deadline, self.patience))
+        return Call(self.nodes, hedges, request, deadline, self.patience)
 
     def _send(self, request: Request, deadline: float) -> Steps[Json]:
-        with self._call(request, deadline) as call:
-            try:
-                while (body := (yield from call.round())) is None:
-                    pass
-            except Conflict as conflict:
-                self.observe(conflict.version)
-                raise
+        call = self._call(request, deadline)
+        try:
+            while (body := (yield from call.round())) is None:
+                pass
+        except Conflict as conflict:
+            self.observe(conflict.version)
+            raise
+        finally:
+            call.close()
+
         # The position of a watch may be the caller's own, and ahead of the cluster.
         if request.path != "/watch":
             self.observe(body.get("version", 0))
@@ -141,15 +144,18 @@ class Session:
         """Returns `None` if the cluster has lost `version`, for which every node would wait in vain."""
         version = self.version
         request.query["min_version"] = version or None
-        with self._call(request, deadline) as call:
-            try:
-                while (body := (yield from call.round())) is None:
-                    if call.is_kept_waiting():
-                        yield from self.check_version(deadline)
-                    if self.version < version:
-                        break
-            finally:
-                self._stalled += call.is_kept_waiting()
+        call = self._call(request, deadline)
+        try:
+            while (body := (yield from call.round())) is None:
+                if call.is_kept_waiting():
+                    yield from self.check_version(deadline)
+                if self.version < version:
+                    break
+        except BaseException:
+            self._stalled += call.is_kept_waiting()
+            raise
+        finally:
+            call.close()
         return body
 
     def change(self, request: Request, idempotency_key: str | None, deadline: float) -> Steps[Json]:

@@ -65,8 +65,11 @@ def txn(
 
 
 def encode(when: Iterable[Comparison], then: Iterable[Operation], otherwise: Iterable[Operation] = ()) -> bytes:
-    parts = {"if": map(_comparison, when), "then": map(_operation, then), "else": map(_operation, otherwise)}
-    return encode_object(**{name: b"[%b]" % b",".join(part) for name, part in parts.items()})
+    return b'{"if":[%b],"then":[%b],"else":[%b]}' % (
+        b",".join(map(_comparison, when)),
+        b",".join(map(_operation, then)),
+        b",".join(map(_operation, otherwise)),
+    )
 
 
 def decode(done: Json) -> TxnResult:
@@ -91,11 +94,17 @@ def _comparison(comparison: Comparison) -> bytes:
 
 def _operation(operation: Operation) -> bytes:
     match operation:
-        case Put(key, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl):
-            expiry: Json = {"ttl": duration_text(ttl), "lease": lease_id(lease), "keep_ttl": bool(keep_ttl) or None}
-            return encode_object(op="write", key=key, value=encode_value(value), **expiry)
-        case Delete(key):
-            return encode_object(op="delete", key=key)
-        case Get(key):
-            return encode_object(op="read", key=key)
+        case Put():
+            return encode_object(
+                op=b'"write"',
+                key=operation.key,
+                value=encode_value(operation.value),
+                ttl=duration_text(operation.ttl),
+                lease=lease_id(operation.lease),
+                keep_ttl=True if operation.keep_ttl else None,
+            )
+        case Delete():
+            return encode_object(op=b'"delete"', key=operation.key)
+        case Get():
+            return encode_object(op=b'"read"', key=operation.key)
     raise TypeError(f"an operation is Put, Delete or Get, not {type(operation).__name__}")

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from .._core.clock import now
 from .message import ResponseReader
-from .readiness import Interest, Io, check_time, pass_on_foreign
+from .readiness import Descriptor, Interest, Io, check_time, pass_on_foreign
 
 _CHUNK_BYTES = 100 * 1024
 
@@ -16,7 +16,7 @@ class Connection:
         self.context = context
         self.response = ResponseReader()
         self._socket = sock
-        self._descriptors = (sock.fileno(),)
+        self._descriptor = Descriptor(sock)
         # TLS runs in memory: unlike an `SSLSocket`, that works with any kind of socket, such as gevent's.
         self._tls: ssl.SSLObject | None = None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -59,8 +59,7 @@ class Connection:
         return False
 
     def close(self) -> None:
-        with suppress(OSError):
-            self._socket.close()
+        self._descriptor.close()
 
     def _decrypt(self, tls: ssl.SSLObject, patience: float) -> Io[bytes]:
         while True:
@@ -87,13 +86,13 @@ class Connection:
             except BlockingIOError:
                 until = until or now() + patience
                 check_time(until)
-                yield Interest(until, writers=self._descriptors)
+                yield Interest(until, writers=(self._descriptor.number,))
 
     def _receive(self, patience: float) -> Io[bytes]:
         until = now() + patience
         while True:
             # First, so that even an endless response lets the caller look at its deadline.
-            yield Interest(until, self._descriptors)
+            yield Interest(until, (self._descriptor,))
             try:
                 return self._socket.recv(_CHUNK_BYTES)
             except BlockingIOError:

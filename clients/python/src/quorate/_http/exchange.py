@@ -58,6 +58,8 @@ class HttpExchange:
             except ConnectionError:
                 # A node may reject a request without reading all of it. Its response says why.
                 pass
+            # A large response can then use its memory.
+            del request
 
             response = connection.response
             response.begin()

@@ -5,10 +5,10 @@ import concurrent.futures
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from .._core.clock import now
 from .._core.steps import Await, Effect, Send, Steps, Stop, Stopped
 from .._settings import Settings
 from .exchange import HttpExchange, advance
+from .loops import Alarms, Reader, Sleeper
 from .pool import Pool
 from .readiness import Interest, block
 
@@ -18,24 +18,6 @@ T = TypeVar("T")
 GRACE_S = 0.25
 
 
-class _Sleeper:
-    """Wakes the task of one call."""
-
-    __slots__ = ("loop", "woken")
-
-    def __init__(self) -> None:
-        self.loop = asyncio.get_running_loop()
-        self.woken: asyncio.Future[None] | None = None
-
-    def wake(self) -> None:
-        if self.woken and not self.woken.done():
-            self.woken.set_result(None)
-
-    def wake_from_thread(self) -> None:
-        """A lookup ends in another thread, and so may the call that makes room."""
-        self.loop.call_soon_threadsafe(self.wake)
-
-
 class Driver:
     def __init__(self, settings: Settings, closed: Stop) -> None:
         self._settings, self._closed = settings, closed
@@ -43,12 +25,14 @@ class Driver:
         # For an event loop that cannot watch sockets, like the default one of Windows. Long polls would fill its own.
         # It is made on demand, because its module cannot be imported once the main thread has ended.
         self._watchers: concurrent.futures.Executor | None = None
+        # Those of the event loop that has slept last.
+        self._alarms: Alarms | None = None
         self._cleanups: set[asyncio.Task[Any]] = set()
 
     async def run(self, steps: Steps[T], stop: Stop | None = None) -> T:
         closed = self._closed
         stop = stop or closed
-        sleeper = _Sleeper()
+        sleeper = Sleeper()
         exchanges: list[HttpExchange] = []
         resume: Callable[[Any], Effect] = steps.send
         result: Any = None
@@ -86,28 +70,34 @@ class Driver:
             stop.wakers.discard(sleeper.wake)
             steps.close()
 
-    async def _sleep(self, interest: Interest, sleeper: _Sleeper) -> None:
-        loop, wake = sleeper.loop, sleeper.wake
+    async def _sleep(self, interest: Interest, sleeper: Sleeper) -> None:
+        loop, alarms = sleeper.loop, self._alarms
+        if alarms is None or alarms.loop is not loop:
+            alarms = self._alarms = Alarms(loop)
+
         sleeper.woken = loop.create_future()
-        timer = loop.call_later(interest.until - now(), wake)
-        is_watched = True
+        alarm = alarms.at(interest.until)
+        readers: list[Reader] = []
+        writers: list[int] = []
         try:
-            for reader in interest.readers:
-                loop.add_reader(reader, wake)
+            alarm.add(sleeper)
+            for descriptor in interest.readers:
+                reader = descriptor.watchers.get(loop) or Reader(loop, descriptor)
+                readers.append(reader)
+                reader.sleeper = sleeper
             for writer in interest.writers:
-                loop.add_writer(writer, wake)
+                loop.add_writer(writer, sleeper.wake)
+                writers.append(writer)
             await sleeper.woken
         except NotImplementedError:
-            is_watched = False
             self._watchers = self._watchers or concurrent.futures.ThreadPoolExecutor(1024, "quorate sockets")
             await loop.run_in_executor(self._watchers, block, interest)
         finally:
-            timer.cancel()
-            if is_watched:
-                for reader in interest.readers:
-                    loop.remove_reader(reader)
-                for writer in interest.writers:
-                    loop.remove_writer(writer)
+            alarm.discard(sleeper)
+            for reader in readers:
+                reader.sleeper = None
+            for writer in writers:
+                loop.remove_writer(writer)
 
     def clean_up(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs it to its end, whatever becomes of the caller. `close` waits for it."""
