@@ -35,6 +35,10 @@ parse_json = msgspec.json.Decoder(float_hook=float).decode
 # The constructor of a frozen dataclass takes twice as long as these, and most of the time of a listing.
 _set_key, _set_value, _set_version, _set_ttl = (vars(Entry)[field.name].__set__ for field in dataclasses.fields(Entry))
 
+# glibc returns free memory to the system above twice the largest block that was freed so far. A large value exists in
+# three forms at once, so its call would spend half of its time on page faults. This frees a block without touching it.
+bytes(2 << 20)
+
 
 def _dump(value: Any) -> bytes:
     return _to_json(value).encode()

@@ -75,8 +75,12 @@ def list_entries(
     """
     query = {"prefix": prefix, "after": after, "limit": limit, "expiry": expiry or None}
     listing = yield from session.read(Request("/data", query), session.resolve(consistency), session.deadline(timeout))
+
+    # Each entry replaces its dict. Without growth, the garbage collector does not go over the listing again and again.
     data = listing["data"]
-    entries = list(map(decode_entry, data, data.values()))
+    entries = [decode_entry(*data.popitem()) for _ in range(len(data))]
+    entries.reverse()
+
     # A quorum-mode follower may hold entries above its own version.
     session.observe(max(map(attrgetter("version"), entries), default=0))
     return entries
