@@ -87,6 +87,8 @@ BROKEN = {
     "no last chunk": CHUNKED + chunks(BODY),
     "wrong chunk": CHUNKED + b"zz\r\n",
     "two lengths": sized(start=OK + b"content-length: 1\r\n"),
+    "no JSON": sized(b"<html>"),
+    "no UTF-8": sized(BODY.replace(b"7", b'"\xff"')),
     "wrong gzip": sized(start=OK + b"content-encoding: gzip\r\n"),
     "upgrade": b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
 }

@@ -37,6 +37,7 @@ def test_bytes_stay_bytes_and_lookalikes_stay_json(store, cluster, key):
     assert [entry.value for entry in store.list(key)] == values
     assert [event.value for event in store.watch(prefix=key, initial=True).poll()] == values
     assert [entry.value for entry in store.txn(then=map(Get, keys)).reads.values()] == values
+    assert [change.after.value for change in reversed(store.history(prefix=key).changes)] == values
     assert store.update(keys[1], lambda value: value + b"\xff").value == b"text\xff"
 
 

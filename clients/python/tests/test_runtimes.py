@@ -1,6 +1,7 @@
 """Calls run on their caller's thread, also where no other one can."""
 
 import asyncio
+import gc
 import logging
 import random
 import socket
@@ -8,9 +9,11 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import ExitStack
 
 import pytest
-from cluster import PATIENCE, PROGRAMS, one_mode
+from cancelling import sockets
+from cluster import PATIENCE, PROGRAMS, one_mode, until
 
 from quorate import AsyncClient, Client, Unavailable
 
@@ -26,6 +29,41 @@ def run_program(name, cluster, *arguments):
 def test_a_call_starts_no_thread(store, key, monkeypatch):
     monkeypatch.delattr(threading.Thread, "start")
     assert store.put(key, 1) == store.get(key).version
+
+
+def test_a_short_lock_gets_no_thread_of_its_own(cluster, key, monkeypatch):
+    # The moment after which it would get one never comes.
+    monkeypatch.setattr("quorate._keepers.now", lambda: 0)
+    before = set(threading.enumerate())
+    with Client(cluster.urls, timeout=PATIENCE) as store:
+        for _ in range(3):
+            with store.lock(key, ttl=600):
+                assert [thread.name for thread in set(threading.enumerate()) - before] == ["quorate keepers"]
+
+
+def test_locks_of_the_same_moment_are_all_renewed(cluster, key):
+    with Client(cluster.urls, timeout=PATIENCE) as store, ExitStack() as held:
+        locks = {f"{key}{nth}": held.enter_context(store.lock(f"{key}{nth}", ttl=6)) for nth in range(10)}
+        until(lambda: all(entry.version > locks[entry.key].token for entry in store.list(key)))
+    assert cluster.data(key) == {}
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_an_event_loop_does_not_keep_the_connection_of_a_dropped_client(cluster, key, loop):
+    before = sockets()
+    asyncio.run_coroutine_threadsafe(AsyncClient(cluster.urls, timeout=PATIENCE).get(key), loop).result()
+    until(lambda: gc.collect() >= 0 and sockets() <= before)
+
+
+def test_a_client_may_be_closed_while_another_event_loop_watches_its_connection(cluster, key, loop):
+    before = sockets()
+    for _ in range(3):
+        # Each connection may get the descriptor of the one before it.
+        store = AsyncClient(cluster.urls, timeout=PATIENCE)
+        assert asyncio.run_coroutine_threadsafe(store.get(key), loop).result() is None
+        assert asyncio.run(store.get(key)) is None
+        asyncio.run(store.close())
+    until(lambda: sockets() <= before)
 
 
 def test_finalizers_use_the_client_while_python_exits(cluster, key):

@@ -31,6 +31,8 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 
 # With `float`, a stored 1e999 is infinity instead of an error. Integers of any size stay exact.
 parse_json = msgspec.json.Decoder(float_hook=float).decode
+# In older versions of msgspec, its error is no `ValueError`.
+NOT_JSON = (msgspec.DecodeError, ValueError)
 
 # The constructor of a frozen dataclass takes twice as long as these, and most of the time of a listing.
 _set_key, _set_value, _set_version, _set_ttl = (vars(Entry)[field.name].__set__ for field in dataclasses.fields(Entry))
@@ -105,10 +107,14 @@ def encode_query(query: dict[str, Any]) -> str:
     """The parameters that are not `None`, each after an ampersand."""
     text = ""
     for name, value in query.items():
-        if value is not None:
-            if not isinstance(value, (str, int)):
-                raise TypeError(f"{name} cannot be of type {type(value).__name__}")
+        if value is None:
+            continue
+        if type(value) is int:
+            text += f"&{name}={value}"
+        elif isinstance(value, (str, int)):
             text += f"&{name}={_RESERVED.sub(_escape, str(value))}"
+        else:
+            raise TypeError(f"{name} cannot be of type {type(value).__name__}")
     return text
 
 

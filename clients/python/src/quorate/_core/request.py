@@ -9,7 +9,7 @@ from typing import Any
 
 from .._token import Token
 from .clock import now
-from .codec import encode_query, parse_json
+from .codec import NOT_JSON, encode_query, parse_json
 from .nodes import Node
 from .steps import Reply, Send
 
@@ -94,7 +94,7 @@ class Request:
             return _parse_listing(reply)
         try:
             body = parse_json(reply.content)
-        except ValueError:
+        except NOT_JSON:
             return None
         return body if isinstance(body, dict) and "node_id" in body else None
 
@@ -107,7 +107,7 @@ class Request:
 def _parse_listing(reply: Reply) -> Json | None:
     """The server-sent events up to `synced` in the form of a long poll, if they are complete."""
     events = []
-    with suppress(ValueError):
+    with suppress(*NOT_JSON):
         for block in reply.content.split(b"\n\n"):
             lines = block.split(b"\n")
             data = b"\n".join(line[5:] for line in lines if line.startswith(b"data:"))
