@@ -15,6 +15,8 @@ pub(super) const HISTORY_ID: HeaderName = HeaderName::from_static("quorate-histo
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// In a retry: the milliseconds since its first attempt was sent.
 pub(super) const RETRY_AGE: HeaderName = HeaderName::from_static("quorate-retry-age");
+/// With `return=minimal`, the response to a write does not repeat the value.
+pub(super) const PREFER: HeaderName = HeaderName::from_static("prefer");
 
 /// Returns true if a request is meant for a certain cluster, and this node does not know itself to be of that one.
 pub(super) fn is_misdirected(replication: &Replication, headers: &HeaderMap) -> bool {

@@ -146,7 +146,8 @@ impl Builder {
             token,
             is_https_only,
             timeout / NODES_PER_TIMEOUT,
-        );
+        )
+        .map(Transport::terse);
         let notify = self
             .notify
             .unwrap_or_else(|| Arc::new(|line: &str| tracing::info!(target: "quorate_client", "{line}")));

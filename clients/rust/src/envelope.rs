@@ -12,6 +12,7 @@
 //! assert!(!envelope::is_envelope(r#"{"$base64": "AJ+S"}"#));
 //! ```
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use base64::Engine;
@@ -33,25 +34,71 @@ pub fn wrap(bytes: &[u8]) -> String {
 
 /// Whether [`unwrap`] finds bytes. For any other spelling, it looks at a few bytes only.
 pub fn is_envelope(json: &str) -> bool {
-    unwrap(json).is_some()
+    content(json).is_some()
 }
 
 /// The bytes in an envelope; `None` for every other JSON text.
 pub fn unwrap(json: &str) -> Option<Vec<u8>> {
-    match json.strip_prefix(BASE64) {
-        Some(rest) => STANDARD.decode(payload(rest)?).ok(),
-        None => payload(json.strip_prefix(TEXT)?).map(String::into_bytes),
+    match content(json)? {
+        Content::Base64(quoted) => STANDARD.decode(unquoted(&quoted)).ok(),
+        Content::Text(text) => Some(text.into_owned().into_bytes()),
     }
 }
 
-/// The string right after the first colon, if only `$` fields follow it.
-fn payload(rest: &str) -> Option<String> {
+/// The same bytes as a JSON string in base64, with its quotes. It is a part of `json`, if that has it.
+pub fn base64_string(json: &str) -> Option<Cow<'_, str>> {
+    Some(match content(json)? {
+        Content::Base64(quoted) => quoted,
+        Content::Text(text) => format!("\"{}\"", STANDARD.encode(&*text)).into(),
+    })
+}
+
+enum Content<'a> {
+    /// In quotes, and without escapes.
+    Base64(Cow<'a, str>),
+    Text(Cow<'a, str>),
+}
+
+fn content(json: &str) -> Option<Content<'_>> {
+    let Some(rest) = json.strip_prefix(BASE64) else {
+        return unescaped(payload(json.strip_prefix(TEXT)?)?).map(Content::Text);
+    };
+    let quoted = payload(rest)?;
+    let text = unescaped(quoted).filter(|text| is_base64(text.as_bytes()))?;
+    Some(Content::Base64(match text {
+        Cow::Borrowed(_) => quoted.into(),
+        Cow::Owned(text) => format!("\"{text}\"").into(),
+    }))
+}
+
+/// Returns true if it would decode. Only its end has padding, and the check of the rest is vectorised.
+fn is_base64(text: &[u8]) -> bool {
+    let (rest, end) = text.split_at(text.len().saturating_sub(4));
+    let is_symbol = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'+') | (byte == b'/');
+    rest.len() % 4 == 0
+        && rest.iter().fold(true, |all, byte| all & is_symbol(*byte))
+        && STANDARD.decode(end).is_ok()
+}
+
+fn unquoted(quoted: &str) -> &str {
+    &quoted[1..quoted.len() - 1]
+}
+
+fn unescaped(quoted: &str) -> Option<Cow<'_, str>> {
+    if quoted.contains('\\') {
+        serde_json::from_str(quoted).ok().map(Cow::Owned)
+    } else {
+        Some(unquoted(quoted).into())
+    }
+}
+
+/// The JSON string right after the first colon, if only `$` fields follow it.
+fn payload(rest: &str) -> Option<&str> {
     if !rest.starts_with('"') {
         return None;
     }
-    let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
-    let payload = strings.next()?.ok()?;
-    let tail = &rest[strings.byte_offset()..];
+    let payload = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>().next()?.ok()?.get();
+    let tail = &rest[payload.len()..];
     if tail == "}" {
         return Some(payload);
     }
@@ -73,6 +120,28 @@ mod tests {
             assert!(serde_json::from_str::<serde_json::Value>(&json).is_ok(), "{json}");
             assert_eq!(unwrap(&json).as_deref(), Some(bytes), "{json}");
         }
+    }
+
+    #[test]
+    fn base64_is_passed_on_exactly_if_it_decodes() {
+        let symbols = ["A", "B", "=", "\\/", "-"];
+        let mut texts = vec![String::new()];
+        for _ in 0..=6 {
+            for text in
+                texts.iter().flat_map(|text| [text.clone(), format!("{text}A="), format!("{text}AAAA")])
+            {
+                let json = format!("{BASE64}\"{text}\"}}");
+                let bytes = STANDARD.decode(text.replace('\\', "")).ok();
+                let quoted = bytes.as_ref().map(|bytes| format!("\"{}\"", STANDARD.encode(bytes)));
+                assert_eq!(
+                    (unwrap(&json), base64_string(&json).map(String::from)),
+                    (bytes, quoted),
+                    "{json}"
+                );
+            }
+            texts = texts.iter().flat_map(|text| symbols.map(|symbol| format!("{text}{symbol}"))).collect();
+        }
+        assert_eq!(base64_string(&wrap(b"abc")).as_deref(), Some(r#""YWJj""#));
     }
 
     #[test]

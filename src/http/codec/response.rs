@@ -1,16 +1,16 @@
 //! Successful responses, and the parts that they share. A value goes out as the bytes it came in, without being parsed again.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::{array, io, ptr};
+use std::{array, io};
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hyper::body::{Frame, SizeHint};
 use quorate_client::envelope;
 use serde::{Serialize, Serializer};
@@ -78,6 +78,15 @@ impl Serialize for Raw<'_> {
     }
 }
 
+/// The JSON string of a `value_base64`, which [`write_json`] copies too.
+pub(crate) struct RawBase64<'a>(pub Cow<'a, str>);
+
+impl Serialize for RawBase64<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0.as_bytes())
+    }
+}
+
 /// How a response shows values that are bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BytesAs {
@@ -90,7 +99,7 @@ pub(crate) enum BytesAs {
 /// The fields of a value that is read. Responses copy them, because flattening costs every read.
 pub(crate) struct Shown<'a> {
     pub value: Option<Raw<'a>>,
-    pub value_base64: Option<String>,
+    pub value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope, and else left out.
     pub binary: Option<bool>,
 }
@@ -102,10 +111,10 @@ impl BytesAs {
     }
 
     /// The field `value_base64`, if it takes the place of `value`.
-    pub(crate) fn base64(self, value: &Value) -> Option<String> {
+    pub(crate) fn base64(self, value: &Value) -> Option<RawBase64<'_>> {
         match self {
             BytesAs::Envelope => None,
-            BytesAs::Base64 => envelope::unwrap(value.as_str()).map(|bytes| STANDARD.encode(bytes)),
+            BytesAs::Base64 => envelope::base64_string(value.as_str()).map(RawBase64),
         }
     }
 
@@ -142,29 +151,40 @@ pub(crate) fn serialized<T: Serialize>(body: &T, size: usize) -> Response {
 /// A value of more bytes is shared with the store, not copied: a crowd of slow readers would hold a copy each.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
-/// The same for a response that may have `value` once, as a [`Raw`].
+/// The same for a response that may have `value` once, as a [`Raw`] or a [`RawBase64`].
 pub(crate) fn serialized_with<T: Serialize>(body: &T, size: usize, value: &Value) -> Response {
     if value.as_str().len() <= COPIED_BYTES_MAX {
         return serialized(body, size + value.as_str().len());
     }
     let mut text = Vec::with_capacity(size + 160);
-    let _ = body.serialize(&mut serde_json::Serializer::with_formatter(&mut text, WithGap(value.as_ref())));
+    let mut shared = 0..0;
+    let formatter = WithGap { value: value.as_ref(), shared: &mut shared };
+    let _ = body.serialize(&mut serde_json::Serializer::with_formatter(&mut text, formatter));
+
     let text = Bytes::from(text);
     let Some(gap) = memchr::memchr(GAP, &text) else { return json(text.into()) };
-    json(Body::new(Pieces(
-        [text.slice(..gap), Bytes::from_owner(value.clone()), text.slice(gap + 1..)].into_iter(),
-    )))
+    let shared = Bytes::from_owner(value.clone()).slice(shared);
+    json(Body::new(Pieces([text.slice(..gap), shared, text.slice(gap + 1..)].into_iter())))
 }
 
 /// No JSON has this byte.
 const GAP: u8 = 0;
 
-/// As [`BytesAreJson`], with [`GAP`] in place of one value.
-struct WithGap<'a>(&'a [u8]);
+/// As [`BytesAreJson`], with [`GAP`] in place of one value, or of a part of it.
+struct WithGap<'a> {
+    value: &'a [u8],
+    /// That part.
+    shared: &'a mut Range<usize>,
+}
 
 impl Formatter for WithGap<'_> {
     fn write_byte_array<W: io::Write + ?Sized>(&mut self, writer: &mut W, json: &[u8]) -> io::Result<()> {
-        writer.write_all(if ptr::eq(json, self.0) { &[GAP] } else { json })
+        if !self.value.as_ptr_range().contains(&json.as_ptr()) {
+            return writer.write_all(json);
+        }
+        let start = json.as_ptr().addr() - self.value.as_ptr().addr();
+        *self.shared = start..start + json.len();
+        writer.write_all(&[GAP])
     }
 }
 

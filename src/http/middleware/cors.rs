@@ -8,7 +8,7 @@ use axum::http::{HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::http::codec::response::{EXPIRES_IN, REPLAYED};
-use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY, RETRY_AGE};
+use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY, PREFER, RETRY_AGE};
 use crate::http::routes::consul::headers::{INDEX, KNOWN_LEADER, LAST_CONTACT, TOKEN};
 use crate::http::routes::data::watch::LAST_EVENT_ID;
 use crate::wire::{CLUSTER_ID, TRACEPARENT};
@@ -34,6 +34,7 @@ pub(crate) fn policy(origins: &[String]) -> Option<CorsLayer> {
             IF_NONE_MATCH,
             IDEMPOTENCY_KEY,
             RETRY_AGE,
+            PREFER,
             LAST_EVENT_ID,
             HeaderName::from_static(CLUSTER_ID),
             HISTORY_ID,

@@ -50,6 +50,8 @@ parameters! {
     Consistency(Query, "consistency", String);
     /// `true`: the response has bytes in `value_base64` instead of `value`
     Base64(Query, "base64", bool);
+    /// `return=minimal`: the response does not repeat the value
+    Prefer(Header, "prefer", String);
     /// 410 unless the node has this history: `history_id` of the response that this request continues
     HistoryId(Query, "history_id", String);
     /// The parameter `history_id` as a header

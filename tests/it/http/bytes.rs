@@ -117,6 +117,22 @@ fn watch(node: &Process, query: &str) -> impl Iterator<Item = Value> + use<> {
     lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok())
 }
 
+#[test]
+fn large_bytes_come_back_as_base64_and_a_write_repeats_them_unless_asked_not_to() {
+    in_both_modes(&[], |cluster, leader, other| {
+        let sent = "/+Az".repeat(10_000) + "AA==";
+        for (prefer, echoed) in [("", json!(sent)), ("prefer: wait=5, Return=minimal\r\n", Value::Null)] {
+            let body = json!({"key": "k", "value_base64": sent}).to_string();
+            let written =
+                exchange(cluster.nodes[other].addr(), "POST /write", &format!("{JSON}{prefer}"), body).json();
+            assert_eq!((&written["value_base64"], written.get("value")), (&echoed, None));
+
+            let read = cluster.nodes[leader].get("/read?key=k&base64=true").unwrap().ok();
+            assert_eq!((&read["value_base64"], &read["version"]), (&json!(sent), &written["version"]));
+        }
+    });
+}
+
 /// Keeps out a route on which bytes need their envelope, and watches that share the text of an event although only one asked for base64.
 #[test]
 fn every_route_takes_base64_and_gives_it_to_those_who_ask() {

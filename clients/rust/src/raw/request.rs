@@ -1,11 +1,11 @@
 //! A request to any of the nodes, and whether it may be repeated.
 
-use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{BaseUrl, Failure, Response, Transport};
 use crate::error::{Result, invalid};
@@ -201,7 +201,8 @@ impl<'a> NodeRequest<'a> {
         #[serde(default)]
         struct Keys {
             key: Option<String>,
-            data: BTreeMap<String, IgnoredAny>,
+            #[serde(deserialize_with = "names")]
+            data: Vec<String>,
             events: Vec<Keys>,
         }
         let keys = |json: &[u8]| serde_json::from_slice::<Keys>(json).unwrap_or_default();
@@ -209,7 +210,7 @@ impl<'a> NodeRequest<'a> {
             NodeRequest::Get { path: "/read" | "/data" | "/watch", query } => {
                 let Keys { key, data, events } = keys(&response.body);
                 let changed = events.into_iter().filter_map(|event| event.key);
-                key.into_iter().chain(data.into_keys()).chain(changed).any(|key| !query.selects(&key))
+                key.into_iter().chain(data).chain(changed).any(|key| !query.selects(&key))
             }
             NodeRequest::Post { path: "/write" | "/delete" | "/increment", body, .. } => {
                 keys(&response.body).key.is_some_and(|key| Some(key) != keys(body).key)
@@ -217,6 +218,28 @@ impl<'a> NodeRequest<'a> {
             _ => false,
         }
     }
+}
+
+/// The names of an object.
+fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    struct Names;
+
+    impl<'de> Visitor<'de> for Names {
+        type Value = Vec<String>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            formatter.write_str("an object")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
+            let mut names = Vec::new();
+            while let Some((name, IgnoredAny)) = map.next_entry()? {
+                names.push(name);
+            }
+            Ok(names)
+        }
+    }
+    deserializer.deserialize_map(Names)
 }
 
 /// An idempotency key as the value of the header. Only a name with a space inside needs quotes; any other one is sent as it is, because

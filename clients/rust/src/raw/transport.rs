@@ -96,6 +96,8 @@ pub struct Transport {
     pub(super) has_progressed: Option<Arc<AtomicBool>>,
     /// Whether a connection stays open for the next request.
     pub(super) keeps_alive: bool,
+    /// Whether the response to a write may leave out the value. A command can print it.
+    is_terse: bool,
 }
 
 /// `None` unless it is a regular file: a pipe cannot be read again.
@@ -130,6 +132,7 @@ impl Transport {
             retry_age: None,
             has_progressed: None,
             keeps_alive: true,
+            is_terse: false,
         })
     }
 
@@ -137,6 +140,10 @@ impl Transport {
     pub fn watching(self, files: impl IntoIterator<Item = PathBuf>) -> Transport {
         let files = files.into_iter().map(|path| (path.clone(), stamp(&path))).collect();
         Transport { files: Arc::new(Mutex::new(files)), ..self }
+    }
+
+    pub(crate) fn terse(self) -> Transport {
+        Transport { is_terse: true, ..self }
     }
 
     /// The URL that is asked for this one.
@@ -163,6 +170,9 @@ impl Transport {
             self.http().post(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
         if let Some(key) = idempotency_key {
             request = request.header("idempotency-key", key);
+        }
+        if self.is_terse {
+            request = request.header("prefer", "return=minimal");
         }
         self.send(request.body(body)).await
     }

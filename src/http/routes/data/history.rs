@@ -13,7 +13,7 @@ use super::watch::{narrow, parse_filter};
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{BytesAs, Raw, Shown, SuccessStatus, serialized};
+use crate::http::codec::response::{BytesAs, Raw, RawBase64, Shown, SuccessStatus, serialized};
 use crate::http::ids::{check_history, with_history};
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
@@ -102,7 +102,8 @@ struct HistoryState<'a> {
     value: Option<Raw<'a>>,
     /// With `base64`: bytes, in place of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,

@@ -26,7 +26,7 @@ use crate::http::extract::{AnyBody, NoBody, ValueBody};
 use crate::http::openapi::errors::{DeleteErrors, ReadErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
-    ReadQuorum, RetryAge, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
+    Prefer, ReadQuorum, RetryAge, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::http::routes::stopping::read_at_leader;
 use crate::store::Value;
@@ -121,7 +121,7 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, NoBody(head): NoBody) -> Re
         (BinaryValue = "application/octet-stream"))),
     params(
         ("key" = String, Path, description = "The key, percent-encoded once; it may hold slashes"),
-        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64, KeepTtl,
+        WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64, KeepTtl, Prefer,
     ),
     responses((status = 200, description = "The leader and the quorum hold the change", body = WriteResponse), WriteErrors))]
 pub(crate) async fn put(

@@ -19,7 +19,9 @@ use super::read_write::parse_read_options;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{BytesAs, Raw, Shown, SuccessStatus, json, serialized, write_json};
+use crate::http::codec::response::{
+    BytesAs, Raw, RawBase64, Shown, SuccessStatus, json, serialized, write_json,
+};
 use crate::http::ids::{check_history, with_history};
 use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
@@ -91,7 +93,8 @@ struct DataEntry<'a> {
     value: Option<Raw<'a>>,
     /// With `base64`: bytes, in place of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,

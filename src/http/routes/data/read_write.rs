@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::response::Response;
 use serde::Serialize;
@@ -22,14 +23,15 @@ use crate::http::codec::json;
 use crate::http::codec::json::{CommandOp, RecoverRequest, WriteBody};
 use crate::http::codec::query::Query;
 use crate::http::codec::response::{
-    BytesAs, DoneBy, DoneResponse, Raw, Shown, SuccessStatus, done, mark_replayed, serialized,
+    BytesAs, DoneBy, DoneResponse, Raw, RawBase64, Shown, SuccessStatus, done, mark_replayed, serialized,
     serialized_with,
 };
 use crate::http::extract::JsonBody;
+use crate::http::ids::PREFER;
 use crate::http::openapi::errors::{BodyErrors, DeleteErrors, ReadErrors, TokenErrors, WriteErrors};
 use crate::http::openapi::parameters::{
     Base64, Consistency, IdempotencyKey, IfMatch, IfNoneMatch, IfVersion, KeepTtl, MinAcks, MinVersion,
-    ReadQuorum, RetryAge, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
+    Prefer, ReadQuorum, RetryAge, Trace, WithDurability, WithLease, WithTtl, WriteQuorum,
 };
 use crate::http::routes::stopping::read_at_leader;
 use crate::mode::Durability;
@@ -50,7 +52,8 @@ pub(crate) struct WriteResponse<'a> {
     value: Option<Raw<'a>>,
     /// The bytes, in place of `value`, if the request had `base64` or `value_base64`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     #[serde(flatten)]
     #[schema(inline)]
     stored: Stored<'a>,
@@ -121,7 +124,7 @@ struct AckResponse {
 ///
 /// **Quorum.** In raft mode, `quorum=all` counts the voters of that moment.
 #[utoipa::path(post, path = "/write", tag = "store", request_body = WriteBody,
-    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64, KeepTtl),
+    params(WriteQuorum, IfVersion, WithTtl, WithLease, Trace, IfMatch, IfNoneMatch, IdempotencyKey, RetryAge, WithDurability, Base64, KeepTtl, Prefer),
     responses((status = 200, description = "The leader and the quorum hold the change", body = WriteResponse), WriteErrors))]
 pub(crate) async fn write(
     State(api): State<Arc<Api>>,
@@ -161,6 +164,8 @@ pub(crate) struct WriteParameters {
     lease: Option<Box<str>>,
     keeps_ttl: bool,
     bytes_as: BytesAs,
+    /// The response is to repeat the value.
+    echoes: bool,
 }
 
 impl WriteParameters {
@@ -183,6 +188,7 @@ impl WriteParameters {
             lease: query.text("lease").map(Box::from),
             keeps_ttl: query.flag("keep_ttl")?,
             bytes_as: BytesAs::of(&query)?,
+            echoes: !prefers_minimal(headers),
         })
     }
 
@@ -196,6 +202,14 @@ impl WriteParameters {
             None => Ok(Change::DELETE),
         }
     }
+}
+
+/// `prefer: return=minimal` of RFC 7240.
+fn prefers_minimal(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(PREFER).into_iter().filter_map(|list| list.to_str().ok());
+    lists
+        .flat_map(|list| list.split([',', ';']))
+        .any(|item| item.trim().eq_ignore_ascii_case("return=minimal"))
 }
 
 /// A write, or without a value a delete, as any route has read it.
@@ -257,7 +271,7 @@ pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, Api
     };
 
     let stored = Stored::new(api, &written, traced_since);
-    let mut response = stored.respond(&key, value.as_ref(), options.bytes_as);
+    let mut response = stored.respond(&key, value.as_ref().filter(|_| options.echoes), options.bytes_as);
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
 }
@@ -281,7 +295,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// The response to a write of `value`, or without one to a delete.
+    /// The response to a write or a delete, with `value` if there is one to show.
     pub(super) fn respond(self, key: &str, value: Option<&Value>, bytes_as: BytesAs) -> Response {
         let status = SuccessStatus::Success;
         let Some(value) = value else {
@@ -306,7 +320,8 @@ struct ReadResponse<'a> {
     value: Option<Raw<'a>>,
     /// With `base64`: bytes, in place of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,

@@ -15,7 +15,9 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::parse_transaction;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{BytesAs, DoneBy, Raw, Shown, SuccessStatus, mark_replayed, serialized};
+use crate::http::codec::response::{
+    BytesAs, DoneBy, Raw, RawBase64, Shown, SuccessStatus, mark_replayed, serialized,
+};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{Base64, IdempotencyKey, RetryAge, WithDurability, WriteQuorum};
@@ -191,7 +193,8 @@ struct OpResult<'a> {
     value: Option<Raw<'a>>,
     /// With `base64`: bytes, in place of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,

@@ -33,7 +33,7 @@ use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::codec::json::check_key;
 use crate::http::codec::query::Query;
-use crate::http::codec::response::{BytesAs, Raw, Shown, SuccessStatus, json, write_json};
+use crate::http::codec::response::{BytesAs, Raw, RawBase64, Shown, SuccessStatus, json, write_json};
 use crate::http::ids::{check_history, with_history};
 use crate::http::openapi::errors::ServiceErrors;
 use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
@@ -96,7 +96,8 @@ struct EventData<'a> {
     value: Option<Raw<'a>>,
     /// With `base64`: bytes, in place of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    #[schema(value_type = Option<String>)]
+    value_base64: Option<RawBase64<'a>>,
     /// `true` if `value` is an envelope of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     binary: Option<bool>,

@@ -395,6 +395,7 @@ impl LineResponse {
 
     fn showing(self, bytes_as: BytesAs) -> LineResponse {
         let value_base64 = self.value.as_ref().and_then(|value| bytes_as.base64(value));
+        let value_base64 = value_base64.map(|quoted| quoted.0.trim_matches('"').to_owned());
         LineResponse { value: self.value.filter(|_| value_base64.is_none()), value_base64, ..self }
     }
 

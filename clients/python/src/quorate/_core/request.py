@@ -79,6 +79,8 @@ class Request:
         headers = self.headers.copy()
         if key := self.idempotency_key:
             headers["idempotency-key"] = json.dumps(key) if " " in key else key
+        if self.path == "/write":
+            headers["prefer"] = "return=minimal"
         if node.cluster_id:
             headers["quorate-cluster-id"] = node.cluster_id
         if self.history_id:
