@@ -7,11 +7,16 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
 use super::tokens::Tokens;
+
+/// How long a file waits for its node to catch up, so that a new token's own writes are above its floor. The file may also revoke a token.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 /// Set once the node has caught up after loading a name.
 pub(crate) type Loaded = Arc<SetOnce<Reached>>;
@@ -31,11 +36,20 @@ pub(crate) struct Reached {
 pub(super) struct AddedNames(Mutex<HashMap<String, Loaded>>);
 
 impl AddedNames {
-    /// Records the names that only `new` has. This must come before its tokens are accepted.
-    pub(super) fn note(&self, old: &Tokens, new: &Tokens, now: &Loaded) {
+    /// Records the names that only `new` has. This must come before its tokens are accepted. Blocks.
+    pub(super) fn note(&self, old: &Tokens, new: &Tokens, now: impl Fn() -> Loaded) {
         let known = BTreeSet::from_iter(old.names());
-        let added = new.names().filter(|name| !known.contains(name));
-        self.0.lock().extend(added.map(|name| (name.to_owned(), now.clone())));
+        let added = Vec::from_iter(new.names().filter(|name| !known.contains(name)));
+        if added.is_empty() {
+            return;
+        }
+        let loaded = now();
+        self.0.lock().extend(added.into_iter().map(|name| (name.to_owned(), loaded.clone())));
+
+        let deadline = Instant::now() + CATCH_UP_WAIT;
+        while !loaded.initialized() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(1));
+        }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Loaded> {

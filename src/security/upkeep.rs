@@ -149,7 +149,7 @@ impl Parts {
         }
         if let Some(file) = tokens {
             file.refresh(|new| {
-                self.added_names.note(&file.get(), new, &now());
+                self.added_names.note(&file.get(), new, &now);
                 Ok(())
             });
         }

@@ -9,7 +9,6 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import ExitStack
 
 import pytest
 from cancelling import sockets
@@ -31,25 +30,9 @@ def test_a_call_starts_no_thread(store, key, monkeypatch):
     assert store.put(key, 1) == store.get(key).version
 
 
-def test_a_short_lock_gets_no_thread_of_its_own(cluster, key, monkeypatch):
-    # The moment after which it would get one never comes.
-    monkeypatch.setattr("quorate._keepers.now", lambda: 0)
-    before = set(threading.enumerate())
-    with Client(cluster.urls, timeout=PATIENCE) as store:
-        for _ in range(3):
-            with store.lock(key, ttl=600):
-                assert [thread.name for thread in set(threading.enumerate()) - before] == ["quorate keepers"]
-
-
-def test_locks_of_the_same_moment_are_all_renewed(cluster, key):
-    with Client(cluster.urls, timeout=PATIENCE) as store, ExitStack() as held:
-        locks = {f"{key}{nth}": held.enter_context(store.lock(f"{key}{nth}", ttl=6)) for nth in range(10)}
-        until(lambda: all(entry.version > locks[entry.key].token for entry in store.list(key)))
-    assert cluster.data(key) == {}
-
-
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
-def test_an_event_loop_does_not_keep_the_connection_of_a_dropped_client(cluster, key, loop):
+def test_an_event_loop_does_not_keep_the_connection_of_a_dropped_client(cluster, key, loop, monkeypatch):
+    monkeypatch.setattr("quorate._http.loops._LINGER_S", 3600)
     before = sockets()
     asyncio.run_coroutine_threadsafe(AsyncClient(cluster.urls, timeout=PATIENCE).get(key), loop).result()
     until(lambda: gc.collect() >= 0 and sockets() <= before)

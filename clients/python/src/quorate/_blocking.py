@@ -1,6 +1,7 @@
 """The synchronous client. `_asyncio` mirrors it, class by class."""
 
 import math
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,7 +18,6 @@ from ._core.steps import Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
 from ._errors import LockHeld
 from ._http.threads import Driver
-from ._keepers import Keepers
 from ._settings import Settings
 from ._types import Duration, Event, Leader
 
@@ -118,7 +118,6 @@ class Client(BaseClient):
 
     def _open(self, settings: Settings, closed: Stop) -> None:
         self._driver = PerProcess(lambda: Driver(settings, closed))
-        self._keepers = PerProcess(Keepers)
 
     def _run(self, steps: Steps[T], stop: Stop | None = None) -> T:
         try:
@@ -184,6 +183,7 @@ class _Held(BaseHeld[H]):
     def __init__(self, client: Client, new_hold: Callable[[], H]) -> None:
         super().__init__(new_hold)
         self._client = client
+        self._keeper: threading.Thread | None = None
         self.lost: threading.Event = _Lost(self._look_at_lost)
 
     def acquire(self) -> bool:
@@ -194,27 +194,34 @@ class _Held(BaseHeld[H]):
     def release(self) -> None:
         """What `with` does last. If no node responds, it is left to expire. In a forked child it does nothing."""
         self._note_release(threading.current_thread())
-        self._release(self._hold)
+        self._release(self._hold, self._keeper)
 
     def _acquire(self, hold: H) -> None:
         try:
             if self._join(hold, threading.current_thread()):
                 self._client._run(hold.wait_for_object(), hold.has_object)
             self._begin(hold, self.lost.set)
+            self._keeper = None
             self.lost.clear()
             self._client._run(hold.acquire(), hold.stop)
-            self._client._keepers.get().start(hold, self._client._run)
+            run, name = self._client._run, f"quorate {hold}"
+            keeper = threading.Thread(target=run, args=(hold.keep(), hold.stop), name=name, daemon=True)
+            # While Python exits, no other thread runs, and to wait for one would hang.
+            if not sys.is_finalizing():
+                keeper.start()
+                self._keeper = keeper
         except BaseException:
-            self._release(hold)
+            self._release(hold, None)
             raise
 
-    def _release(self, hold: H) -> None:
+    def _release(self, hold: H, keeper: threading.Thread | None) -> None:
         if hold.is_inherited():
             return
         try:
             hold.check()
             hold.stop.set()
-            self._client._keepers.get().join(hold)
+            if keeper is not None and not sys.is_finalizing():
+                keeper.join()
             self._client._run(hold.release())
         finally:
             self._leave(hold)
@@ -225,11 +232,11 @@ class _Held(BaseHeld[H]):
         return self
 
     def __exit__(self, *error: object) -> None:
-        hold = self._hold
+        keeper, hold = self._keeper, self._hold
         with self._ending_block(hold, threading.current_thread(), has_raised=any(error)) as has_present:
             if has_present and hold.stop.is_set:
                 # Another thread may still be releasing it, and the next acquisition may begin at any moment.
-                self._release(hold)
+                self._release(hold, keeper)
             elif has_present:
                 self.release()
 

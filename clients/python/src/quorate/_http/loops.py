@@ -11,7 +11,7 @@ from .readiness import Descriptor
 
 # Longer sleeps end at a multiple of this time. That is early, which does no harm.
 _TICK_S = 1 / 32
-# How soon the loop lets go of an idle connection, so that the garbage collector can close those of a dropped client.
+# How soon the loop lets go of an idle connection, which another thread may want to close.
 _LINGER_S = 0.25
 
 
@@ -83,6 +83,14 @@ class Reader:
         elif asyncio._get_running_loop() is self._loop:
             self._end()
 
+    def leave_soon(self) -> None:
+        """For a finalizer, which may run in any thread, and in the middle of the loop's own work."""
+        try:
+            self._loop.call_soon_threadsafe(self._end)
+        except RuntimeError:
+            # The loop is closed.
+            self._descriptor.forget(self._loop)
+
     def _on_readable(self) -> None:
         if self._has_just_woken:
             # The loop has polled once more before the task could read. If there is more, it will say so again.
@@ -100,6 +108,8 @@ class Reader:
             self._end()
 
     def _end(self) -> None:
-        self._timer.cancel()
-        self._loop.remove_reader(self._descriptor.number)
-        self._descriptor.forget(self._loop)
+        # A second time, the number might be another socket's.
+        if self._descriptor.watchers.get(self._loop) is self:
+            self._timer.cancel()
+            self._loop.remove_reader(self._descriptor.number)
+            self._descriptor.forget(self._loop)
