@@ -195,6 +195,7 @@ enum CliCommand {
 
 /// Runs the command.
 pub fn run(cli: Cli) -> Result<(), CliError> {
+    process::random::seed();
     let outcome = process::signals::survive_full_files()
         .and_then(|()| process::signals::stay_stoppable_as_process_1())
         .and_then(|()| run_command(cli.command));

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use crate::cli::logging::Logger;
 use crate::cli::output::wrap;
 use crate::cli::process::child::die_with_parent;
+use crate::cli::process::random;
 use crate::cli::process::signals::StopSignals;
 use crate::cli::process::{descriptors, notify};
 use crate::cli::{CliError, print};
@@ -87,6 +88,7 @@ fn run_node(config: Config) -> Result<(), CliError> {
     };
     let runtime = builder
         .worker_threads(config.worker_threads)
+        .on_thread_start(random::seed)
         .enable_all()
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;

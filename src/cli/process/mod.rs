@@ -5,4 +5,5 @@ pub(crate) mod descriptors;
 pub(crate) mod interrupt;
 pub(crate) mod notify;
 pub(crate) mod owner;
+pub(crate) mod random;
 pub(crate) mod signals;
