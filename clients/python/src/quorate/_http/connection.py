@@ -13,10 +13,10 @@ _CHUNK_BYTES = 100 * 1024
 
 class Connection:
     def __init__(self, sock: socket.socket, context: ssl.SSLContext) -> None:
-        self._descriptor = Descriptor(sock)
         self.context = context
         self.response = ResponseReader()
         self._socket = sock
+        self._descriptor = Descriptor(sock)
         # TLS runs in memory: unlike an `SSLSocket`, that works with any kind of socket, such as gevent's.
         self._tls: ssl.SSLObject | None = None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -60,11 +60,6 @@ class Connection:
 
     def close(self) -> None:
         self._descriptor.close()
-
-    def __del__(self) -> None:
-        # Its client was dropped, and an event loop would keep the socket open.
-        for watcher in self._descriptor.watchers.copy().values():
-            watcher.leave_soon()
 
     def _decrypt(self, tls: ssl.SSLObject, patience: float) -> Io[bytes]:
         while True:

@@ -11,7 +11,9 @@ from .readiness import Descriptor
 
 # Longer sleeps end at a multiple of this time. That is early, which does no harm.
 _TICK_S = 1 / 32
-# How soon the loop lets go of an idle connection, which another thread may want to close.
+# The first and the longest time between two looks at whether a connection is idle. It doubles, so the loop keeps the
+# socket of a dropped client for about as long as that has used it, and such sockets do not pile up.
+_FIRST_LINGER_S = 0.002
 _LINGER_S = 0.25
 
 
@@ -73,7 +75,7 @@ class Reader:
             other.leave()
 
         loop.add_reader(descriptor.number, self._on_readable)
-        self._timer = loop.call_later(_LINGER_S, self._on_timer)
+        self._timer = loop.call_later(_FIRST_LINGER_S, self._on_timer, _FIRST_LINGER_S)
         descriptor.watchers[loop] = self
 
     def leave(self) -> None:
@@ -82,14 +84,6 @@ class Reader:
             self._descriptor.forget(self._loop)
         elif asyncio._get_running_loop() is self._loop:
             self._end()
-
-    def leave_soon(self) -> None:
-        """For a finalizer, which may run in any thread, and in the middle of the loop's own work."""
-        try:
-            self._loop.call_soon_threadsafe(self._end)
-        except RuntimeError:
-            # The loop is closed.
-            self._descriptor.forget(self._loop)
 
     def _on_readable(self) -> None:
         if self._has_just_woken:
@@ -101,15 +95,14 @@ class Reader:
         else:
             self._end()
 
-    def _on_timer(self) -> None:
+    def _on_timer(self, waited: float) -> None:
         if self.sleeper:
-            self._timer = self._loop.call_later(_LINGER_S, self._on_timer)
+            wait = min(2 * waited, _LINGER_S)
+            self._timer = self._loop.call_later(wait, self._on_timer, wait)
         else:
             self._end()
 
     def _end(self) -> None:
-        # A second time, the number might be another socket's.
-        if self._descriptor.watchers.get(self._loop) is self:
-            self._timer.cancel()
-            self._loop.remove_reader(self._descriptor.number)
-            self._descriptor.forget(self._loop)
+        self._timer.cancel()
+        self._loop.remove_reader(self._descriptor.number)
+        self._descriptor.forget(self._loop)
