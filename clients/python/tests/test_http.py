@@ -4,11 +4,11 @@ import gzip
 import json
 import math
 import socketserver
-import threading
 from contextlib import contextmanager, suppress
 
 import pytest
 from cluster import PATIENCE, http, one_mode
+from mocks import serving
 
 from quorate import Client, OutcomeUnknown, Rejected
 from quorate._http.message import ResponseReader
@@ -49,13 +49,8 @@ def server(*responses, closes=False):
             self.rfile.read(sum(int(line[15:]) for line in lines if line.startswith(b"content-length:")))
             return lines
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as listener:
-        listener.daemon_threads = True
-        threading.Thread(target=listener.serve_forever, args=(0.01,), daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{listener.server_address[1]}", connections
-        finally:
-            listener.shutdown()
+    with serving(Handler) as url:
+        yield url, connections
 
 
 @pytest.fixture(autouse=True)

@@ -7,12 +7,12 @@ import socket
 import socketserver
 import ssl
 import sys
-import threading
 import traceback
 from collections.abc import Mapping
 
 import pytest
 from cluster import PATIENCE, Cluster, run
+from mocks import serving
 
 from quorate import AsyncClient, Client, QuorateError, Rejected
 
@@ -95,13 +95,8 @@ def server(respond):
                     self.connection.shutdown(socket.SHUT_WR)
                 self.rfile.read()
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as listener:
-        listener.daemon_threads = True
-        threading.Thread(target=listener.serve_forever, args=(0.01,), daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{listener.server_address[1]}", received
-        finally:
-            listener.shutdown()
+    with serving(Handler) as url:
+        yield url, received
 
 
 @pytest.fixture
