@@ -149,9 +149,13 @@ impl PeerPath {
         self == PeerPath::RaftWrite
     }
 
-    /// Returns true for the routes that carry every write, whose connections may become streams ([`PeerStream`]).
+    /// Returns true for the routes that every write or linearizable read waits for. Their connections may become
+    /// streams ([`PeerStream`]).
     pub(crate) fn has_stream(self) -> bool {
-        matches!(self, PeerPath::Replicate | PeerPath::RaftAppend)
+        matches!(
+            self,
+            PeerPath::Replicate | PeerPath::Heartbeat | PeerPath::RaftAppend | PeerPath::RaftHeartbeat
+        )
     }
 
     /// The path in the URL.

@@ -1,6 +1,6 @@
 //! Messages to peers over HTTP/1.1. This module knows addresses and connections, but not what a message means.
 //!
-//! Every message begins as a POST by reqwest ([`post`]). The routes that carry writes offer to turn their connection into a stream, and
+//! Every message begins as a POST by reqwest ([`post`]). The routes of writes and heartbeats offer to turn their connection into a stream, and
 //! use that while it lasts ([`streams`]). A silent peer gets fewer messages ([`backoff`]), and an incompatible one only those that
 //! store nothing ([`negotiation`]).
 //!
@@ -365,7 +365,7 @@ impl Peer {
     ) -> Result<RawResponse, Broken> {
         let part_bytes = self.part_bytes.load(Ordering::Relaxed);
         let sent_bytes = body.len().min(part_bytes);
-        let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer();
+        let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer(path);
         let response = if body.len() > part_bytes {
             self.post_parts((path, scheme), body, part_bytes, progress).await?
         } else {

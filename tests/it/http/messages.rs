@@ -154,8 +154,8 @@ async fn connections_of_peers_do_not_delay_a_stop() {
     cluster.stop_all().await;
 }
 
-/// Writes to `leader`, and checks whether `follower` has accepted a stream.
-fn check_stream(leader: &Process, follower: &Process, route: &str, is_expected: bool) {
+/// Writes to `leader`, and checks whether `follower` has accepted streams for writes and for heartbeats.
+fn check_stream(leader: &Process, follower: &Process, [route, heartbeat]: [&str; 2], is_expected: bool) {
     for value in 0..5 {
         assert_eq!(leader.post("/write", &json!({"key": "k", "value": value})).unwrap().status, 200);
     }
@@ -167,7 +167,9 @@ fn check_stream(leader: &Process, follower: &Process, route: &str, is_expected: 
     // Another thread writes the log, so the line may come late.
     let begun = "a stream of another node has begun";
     if is_expected {
-        follower.wait_for_log(begun);
+        for route in [route, heartbeat] {
+            follower.wait_for_log(&format!("{begun} route={route:?}"));
+        }
     } else {
         assert!(!follower.log().contains(begun), "{}", follower.log());
     }
@@ -186,7 +188,7 @@ fn links_use_a_stream_unless_either_end_has_it_off() {
         cluster.kill(&[0]);
         cluster.restart(&[0]);
         cluster.nodes[0].wait_ready();
-        check_stream(&cluster.nodes[0], &cluster.nodes[1], "/replicate", is_expected);
+        check_stream(&cluster.nodes[0], &cluster.nodes[1], ["/replicate", "/heartbeat"], is_expected);
         drop(cluster);
 
         let mut members =
@@ -194,6 +196,11 @@ fn links_use_a_stream_unless_either_end_has_it_off() {
         members.nodes[0].set("PEER_STREAM", at_leader);
         let members = members.start();
         let leader = members.leader();
-        check_stream(&members.nodes[leader], &members.nodes[1 - leader], "/raft/append", is_expected);
+        check_stream(
+            &members.nodes[leader],
+            &members.nodes[1 - leader],
+            ["/raft/append", "/raft/heartbeat"],
+            is_expected,
+        );
     }
 }
