@@ -15,9 +15,19 @@ pub(crate) struct CompletionsArgs {
 }
 
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<(), CliError> {
+    print(&script(args.shell))
+}
+
+fn script(shell: Shell) -> String {
+    // clap copies the commands for `help` before it builds the deferred ones, so it would lack `help token new`.
+    let mut built = Cli::command();
+    built.build();
+    let commands = built.get_subcommands().filter(|command| command.get_name() != "help").cloned();
+    let mut program = clap::Command::new("quorate").version(env!("CARGO_PKG_VERSION")).subcommands(commands);
+
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut script);
-    print(&String::from_utf8_lossy(&script))
+    clap_complete::generate(shell, &mut program, "quorate", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
 }
 
 #[derive(Args)]
@@ -83,9 +93,10 @@ mod tests {
             assert!(text.contains(".SH NAME") && text.contains(".SH SYNOPSIS"), "{name}: {text}");
         }
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Elvish, Shell::PowerShell] {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
-            assert!(String::from_utf8(script).unwrap().contains("transfer"), "{shell}");
+            assert!(script(shell).contains("transfer"), "{shell}");
+        }
+        for command in ["quorate;token;rotate", "quorate;help;token;rotate"] {
+            assert!(script(Shell::PowerShell).contains(command), "{command}");
         }
     }
 }
