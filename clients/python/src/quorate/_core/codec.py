@@ -1,6 +1,5 @@
 """Values, bodies and durations as they are on the wire."""
 
-import dataclasses
 import json
 import math
 import re
@@ -13,6 +12,7 @@ import pybase64
 
 from .._errors import Rejected
 from .._types import Duration, Entry, HasId
+from .results import new_entry
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _AMOUNT = r"(\d+(?:\.\d+)?)(ms|s|m|h|d)"
@@ -33,9 +33,6 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(","
 parse_json = msgspec.json.Decoder(float_hook=float).decode
 # In older versions of msgspec, its error is no `ValueError`.
 NOT_JSON = (msgspec.DecodeError, ValueError)
-
-# The constructor of a frozen dataclass takes twice as long as these, and most of the time of a listing.
-_set_key, _set_value, _set_version, _set_ttl = (vars(Entry)[field.name].__set__ for field in dataclasses.fields(Entry))
 
 # glibc returns free memory to the system above twice the largest block that was freed so far. A large value exists in
 # three forms at once, so its call would spend half of its time on page faults. This frees a block without touching it.
@@ -85,12 +82,7 @@ def decode_ttl(found: dict[str, Any]) -> float | None:
 
 
 def decode_entry(key: str, found: dict[str, Any]) -> Entry:
-    entry = object.__new__(Entry)
-    _set_key(entry, key)
-    _set_value(entry, decode_value(found))
-    _set_version(entry, found["version"])
-    _set_ttl(entry, decode_ttl(found))
-    return entry
+    return new_entry(key, decode_value(found), found["version"], decode_ttl(found))
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:
