@@ -16,45 +16,56 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose;
+use memchr::{memchr, memchr2};
 use serde_json::value::RawValue;
 
 const BASE64: &str = r#"{"$base64" :"#;
 const TEXT: &str = r#"{"$text" :"#;
+
+fn engine() -> impl Engine {
+    cfg_select! {
+        any(target_arch = "x86_64", target_arch = "aarch64") => base64::engine::Simd::standard(general_purpose::PAD),
+        _ => general_purpose::STANDARD,
+    }
+}
 
 /// The JSON text that stores `bytes`. UTF-8 stays readable, unless escaping makes it longer than base64.
 pub fn wrap(bytes: &[u8]) -> String {
     let quoted_base64_len = bytes.len().div_ceil(3) * 4 + 2;
     let text = str::from_utf8(bytes).ok().and_then(|text| serde_json::to_string(text).ok());
     match text.filter(|text| TEXT.len() + text.len() <= BASE64.len() + quoted_base64_len) {
-        Some(text) => format!("{TEXT}{text}}}"),
-        None => format!("{BASE64}\"{}\"}}", STANDARD.encode(bytes)),
+        Some(text) => [TEXT, &text, "}"].concat(),
+        None => [BASE64, "\"", &engine().encode(bytes), "\"}"].concat(),
     }
 }
 
 /// Whether [`unwrap`] finds bytes. For any other spelling, it looks at a few bytes only.
 pub fn is_envelope(json: &str) -> bool {
-    content(json).is_some()
+    match content(json) {
+        Some(Content::Base64(quoted)) => is_base64(unquoted(&quoted).as_bytes()),
+        other => other.is_some(),
+    }
 }
 
 /// The bytes in an envelope; `None` for every other JSON text.
 pub fn unwrap(json: &str) -> Option<Vec<u8>> {
     match content(json)? {
-        Content::Base64(quoted) => STANDARD.decode(unquoted(&quoted)).ok(),
+        Content::Base64(quoted) => engine().decode(unquoted(&quoted)).ok(),
         Content::Text(text) => Some(text.into_owned().into_bytes()),
     }
 }
 
 /// The same bytes as a JSON string in base64, with its quotes. It is a part of `json`, if that has it.
 pub fn base64_string(json: &str) -> Option<Cow<'_, str>> {
-    Some(match content(json)? {
-        Content::Base64(quoted) => quoted,
-        Content::Text(text) => format!("\"{}\"", STANDARD.encode(&*text)).into(),
-    })
+    match content(json)? {
+        Content::Base64(quoted) => is_base64(unquoted(&quoted).as_bytes()).then_some(quoted),
+        Content::Text(text) => Some(format!("\"{}\"", engine().encode(&*text)).into()),
+    }
 }
 
 enum Content<'a> {
-    /// In quotes, and without escapes.
+    /// In quotes, and without escapes. It may not be base64 at all.
     Base64(Cow<'a, str>),
     Text(Cow<'a, str>),
 }
@@ -64,8 +75,7 @@ fn content(json: &str) -> Option<Content<'_>> {
         return unescaped(payload(json.strip_prefix(TEXT)?)?).map(Content::Text);
     };
     let quoted = payload(rest)?;
-    let text = unescaped(quoted).filter(|text| is_base64(text.as_bytes()))?;
-    Some(Content::Base64(match text {
+    Some(Content::Base64(match unescaped(quoted)? {
         Cow::Borrowed(_) => quoted.into(),
         Cow::Owned(text) => format!("\"{text}\"").into(),
     }))
@@ -77,7 +87,7 @@ fn is_base64(text: &[u8]) -> bool {
     let is_symbol = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'+') | (byte == b'/');
     rest.len() % 4 == 0
         && rest.iter().fold(true, |all, byte| all & is_symbol(*byte))
-        && STANDARD.decode(end).is_ok()
+        && engine().decode(end).is_ok()
 }
 
 fn unquoted(quoted: &str) -> &str {
@@ -85,20 +95,28 @@ fn unquoted(quoted: &str) -> &str {
 }
 
 fn unescaped(quoted: &str) -> Option<Cow<'_, str>> {
-    if quoted.contains('\\') {
+    if memchr(b'\\', quoted.as_bytes()).is_some() {
         serde_json::from_str(quoted).ok().map(Cow::Owned)
     } else {
         Some(unquoted(quoted).into())
     }
 }
 
+/// The length of the string that `json` begins with. Several times as fast as a parser, which would check it again.
+fn string_len(json: &[u8]) -> Option<usize> {
+    let mut at = json.starts_with(b"\"").then_some(1)?;
+    loop {
+        at += memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some(at + 1);
+        }
+        at += 2;
+    }
+}
+
 /// The JSON string right after the first colon, if only `$` fields follow it.
 fn payload(rest: &str) -> Option<&str> {
-    if !rest.starts_with('"') {
-        return None;
-    }
-    let payload = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>().next()?.ok()?.get();
-    let tail = &rest[payload.len()..];
+    let (payload, tail) = rest.split_at(string_len(rest.as_bytes())?);
     if tail == "}" {
         return Some(payload);
     }
@@ -109,6 +127,8 @@ fn payload(rest: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,5 @@
 //! Reads and listings.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
 use crate::client::existing;
-use crate::raw::{Effect, NodeRequest, QueryParams, Response};
+use crate::raw::{Effect, NodeRequest, OrderedMap, QueryParams, Response};
 use crate::{BoxFuture, Client, Entry, Error, Result};
 
 /// After an empty start, nodes hold a read back for a `min_version` that may never come, and for longer than many callers wait. So a read
@@ -61,7 +60,8 @@ pub struct List<'a> {
 #[derive(Deserialize)]
 pub(crate) struct Listing<Item> {
     pub version: u64,
-    pub data: BTreeMap<String, Item>,
+    /// In key order.
+    pub data: OrderedMap<String, Item>,
 }
 
 /// The query of a listing that has this key, if it exists.
@@ -168,7 +168,7 @@ impl Get<'_> {
             let listing: Listing<IgnoredAny> =
                 client.read("/data", &first, consistency, deadline).await?.parse(Effect::Read)?;
             client.note(listing.version);
-            if !listing.data.contains_key(&key) {
+            if listing.data.0.iter().all(|(listed, _)| *listed != key) {
                 return Ok(None);
             }
         }
@@ -214,9 +214,9 @@ impl<'a> IntoFuture for List<'a> {
         let List { client, query, consistency } = self;
         Box::pin(async move {
             let response = client.read("/data", &query, consistency, client.deadline()).await?;
-            let Listing::<Entry> { version, data } = response.parse(Effect::Read)?;
+            let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
             // A quorum-mode follower may hold entries above its own version.
-            client.note(data.values().map(|entry| entry.version).fold(version, u64::max));
+            client.note(data.iter().map(|(_, entry)| entry.version).fold(version, u64::max));
             Ok(data.into_iter().map(|(key, entry)| Entry { key, ..entry }).collect())
         })
     }

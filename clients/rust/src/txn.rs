@@ -7,22 +7,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::raw::{Effect, Response, Retry, millis};
 use crate::value::present;
-use crate::{Client, Entry, Result, Value, Write};
+use crate::{Client, Entry, Error, Result, Value, Write};
 
-/// The fields of a comparison or an operation. A value without a JSON form fails the transaction before it is sent.
-#[derive(Clone, Debug)]
-struct Fields(Result<BTreeMap<&'static str, Value>>);
+/// The fields of a comparison or an operation. Their order is part of the request that an idempotency key stands for.
+#[derive(Clone, Debug, Default, Serialize)]
+struct Fields {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exists: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_ttl: Option<bool>,
+    key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    op: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    /// A value without a JSON form fails the transaction before it is sent.
+    #[serde(skip)]
+    problem: Option<Box<Error>>,
+}
 
 impl Fields {
     fn of(key: &str) -> Fields {
-        Fields(Ok(BTreeMap::new())).with("key", key)
+        Fields { key: key.to_owned(), ..Fields::default() }
     }
 
-    fn with(self, name: &'static str, value: impl Serialize) -> Fields {
-        Fields(self.0.and_then(|mut fields| {
-            fields.insert(name, Value::new(&value)?);
-            Ok(fields)
-        }))
+    fn with_value(self, value: impl Serialize) -> Fields {
+        match Value::new(&value) {
+            Ok(value) => Fields { value: Some(value), ..self },
+            Err(problem) => Fields { problem: Some(problem.into()), ..self },
+        }
+    }
+
+    fn checked(&self) -> Result<&Fields> {
+        self.problem.as_deref().map_or(Ok(self), |problem| Err(problem.clone()))
     }
 }
 
@@ -33,65 +56,62 @@ pub struct Compare(Fields);
 impl Compare {
     /// Holds if the key is at this version; 0 means that it does not exist.
     pub fn version(key: impl AsRef<str>, version: u64) -> Compare {
-        Compare(Fields::of(key.as_ref()).with("version", version))
+        Compare(Fields { version: Some(version), ..Fields::of(key.as_ref()) })
     }
 
     /// Holds if the key has this value. Numbers are compared by their text, so 1 is not 1.0.
     pub fn value(key: impl AsRef<str>, value: impl Serialize) -> Compare {
-        Compare(Fields::of(key.as_ref()).with("value", value))
+        Compare(Fields::of(key.as_ref()).with_value(value))
     }
 
     /// Holds if the key exists, or with `false` if it does not.
     pub fn exists(key: impl AsRef<str>, exists: bool) -> Compare {
-        Compare(Fields::of(key.as_ref()).with("exists", exists))
+        Compare(Fields { exists: Some(exists), ..Fields::of(key.as_ref()) })
     }
 }
 
 /// An operation of a transaction.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Op {
-    fields: Fields,
-    is_read: bool,
-}
+pub struct Op(Fields);
 
 impl Op {
-    fn new(op: &str, key: &str) -> Op {
-        Op { fields: Fields::of(key).with("op", op), is_read: op == "read" }
+    fn new(op: &'static str, fields: Fields) -> Op {
+        Op(Fields { op: Some(op), ..fields })
     }
 
-    fn with(self, name: &'static str, value: impl Serialize) -> Op {
-        Op { fields: self.fields.with(name, value), ..self }
+    fn is_read(&self) -> bool {
+        self.0.op == Some("read")
     }
 
     /// A write.
     pub fn put(key: impl AsRef<str>, value: impl Serialize) -> Op {
-        Op::new("write", key.as_ref()).with("value", value)
+        Op::new("write", Fields::of(key.as_ref()).with_value(value))
     }
 
     /// A delete. A missing key is no error.
     pub fn delete(key: impl AsRef<str>) -> Op {
-        Op::new("delete", key.as_ref())
+        Op::new("delete", Fields::of(key.as_ref()))
     }
 
     /// A read, which sees the earlier operations of its branch.
     pub fn get(key: impl AsRef<str>) -> Op {
-        Op::new("read", key.as_ref())
+        Op::new("read", Fields::of(key.as_ref()))
     }
 
     /// For a write, as [`Write::ttl`].
     pub fn ttl(self, ttl: Duration) -> Op {
-        self.with("ttl", millis(ttl))
+        Op(Fields { ttl: Some(millis(ttl)), ..self.0 })
     }
 
     /// For a write, as [`Write::lease`].
     pub fn lease(self, lease: impl AsRef<str>) -> Op {
-        self.with("lease", lease.as_ref())
+        Op(Fields { lease: Some(lease.as_ref().to_owned()), ..self.0 })
     }
 
     /// For a write, as [`Write::keep_ttl`].
     pub fn keep_ttl(self) -> Op {
-        self.with("keep_ttl", true)
+        Op(Fields { keep_ttl: Some(true), ..self.0 })
     }
 }
 
@@ -133,17 +153,19 @@ impl Txn {
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
-        self.operations().all(|op| op.is_read)
+        self.operations().all(Op::is_read)
     }
 
     pub(crate) fn into_body(self) -> Result<Value> {
-        let branch =
-            |operations: Vec<Op>| operations.into_iter().map(|op| op.fields.0).collect::<Result<Vec<_>>>();
-        let when = self.when.into_iter().map(|Compare(fields)| fields.0).collect::<Result<_>>()?;
+        fn branch(operations: &[Op]) -> Result<Vec<&Fields>> {
+            operations.iter().map(|Op(fields)| fields.checked()).collect()
+        }
+
+        let when = self.when.iter().map(|Compare(fields)| fields.checked()).collect::<Result<_>>()?;
         Value::new(&BTreeMap::from([
             ("if", when),
-            ("then", branch(self.then)?),
-            ("else", branch(self.otherwise)?),
+            ("then", branch(&self.then)?),
+            ("else", branch(&self.otherwise)?),
         ]))
     }
 }
@@ -193,7 +215,7 @@ impl Client {
     /// Runs a transaction atomically.
     ///
     /// One that changes keys and reads more than 16 KiB cannot have an idempotency key. After a lost response or a silent node, it
-    /// fails with [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown).
+    /// fails with [`Error::OutcomeUnknown`].
     ///
     /// ```no_run
     /// use quorate_client::{Compare, Op, Txn};
@@ -210,7 +232,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn txn(&self, txn: Txn) -> Write<'_, TxnResult> {
-        let (is_read_only, has_reads) = (txn.is_read_only(), txn.operations().any(|op| op.is_read));
+        let (is_read_only, has_reads) = (txn.is_read_only(), txn.operations().any(Op::is_read));
         let mut write = self.change("/txn", txn.into_body(), TxnResult::of);
         write.may_drop_key = has_reads && !is_read_only;
         if is_read_only {

@@ -6,6 +6,7 @@
 //! system's turn.
 
 mod command;
+mod rows;
 mod rust;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,9 @@ use std::time::{Duration, Instant};
 use quorate::bench::load::KEY_PREFIX;
 use quorate::bench::report::numbers::{figure as number, spread};
 use quorate::bench::report::table::markdown;
+use serde::{Deserialize, Serialize};
 
+use self::rows::{Call, Case, Feature};
 use crate::peers::{self, Cluster, Peer, Programs};
 use crate::report::{self, Line};
 use crate::rows::{BASE, Figures, Row, Work};
@@ -28,67 +31,12 @@ const WARM_UP: Duration = Duration::from_millis(100);
 const MEASURED: Duration = Duration::from_millis(500);
 /// The keys of the rows that list, import, save or delete a whole store.
 const MANY_KEYS: u64 = 300_000;
-
-/// What a row times.
-#[derive(Clone, Copy)]
-enum Call {
-    /// A call of `python.py`, by its name there.
-    Python(&'static str),
-    Rust(rust::Call),
-    Command(command::Call),
-}
-
-/// A call, and the client that it is compared with.
-struct Case {
-    call: Call,
-    /// The keys that the store has before the call.
-    keys: u64,
-    peer_client: &'static str,
-}
-
-const fn valkey(title: &'static str, call: Call, keys: u64, peer_client: &'static str) -> Row<Case> {
-    Row { title, work: Case { call, keys, peer_client }, peers: &[Peer::Quorate, Peer::Valkey] }
-}
-
-const fn python(title: &'static str, name: &'static str, peer_client: &'static str) -> Row<Case> {
-    valkey(title, Call::Python(name), 0, peer_client)
-}
-
-const fn etcd(title: &'static str, call: command::Call, peer_client: &'static str) -> Row<Case> {
-    let work = Case { call: Call::Command(call), keys: MANY_KEYS, peer_client };
-    Row { title, work, peers: &[Peer::Raft, Peer::EtcdGrpc] }
-}
-
-const ROWS: &[Row<Case>] = &[
-    python("Python: `get`", "get", "redis-py"),
-    python("Python: `get`, `latest`", "get_latest", "redis-py"),
-    python("Python: `put`", "put", "redis-py"),
-    python("Python: `increment`", "increment", "redis-py"),
-    python("Python: `get` of 200 KB", "get_large", "redis-py"),
-    python("Python: `put` of 200 KB", "put_large", "redis-py"),
-    python("Python: lock and release", "lock", "redis-py's lock"),
-    python("Python: transaction of 100 puts", "transaction", "redis-py, `MULTI`"),
-    python("asyncio: `get` in 64 tasks", "get_in_tasks", "`redis.asyncio`"),
-    valkey("Rust: `get`", Call::Rust(rust::Call::Get), 0, "a bare socket"),
-    valkey("Rust: `put`", Call::Rust(rust::Call::Put), 0, "a bare socket"),
-    valkey("command: `get`", Call::Command(command::Call::Get), 0, "`valkey-cli`"),
-    valkey("command: `put`", Call::Command(command::Call::Put), 0, "`valkey-cli`"),
-    valkey(
-        "command: `import` of 300,000 keys",
-        Call::Command(command::Call::Import),
-        0,
-        "`valkey-cli --pipe`",
-    ),
-    valkey(
-        "command: `ls` of 300,000 keys",
-        Call::Command(command::Call::List),
-        MANY_KEYS,
-        "`valkey-cli --scan`",
-    ),
-    valkey("Python: `list` of 300,000 keys", Call::Python("list"), MANY_KEYS, "redis-py, `SCAN` and `MGET`"),
-    etcd("raft mode: `backup` of 300,000 keys", command::Call::Backup, "`etcdctl snapshot save`"),
-    etcd("raft mode: `delete --prefix` of 300,000 keys", command::Call::Delete, "`etcdctl del --prefix`"),
-];
+/// The size of a large value.
+const LARGE_BYTES: usize = 200_000;
+/// The puts of a transaction, and the changes of a history.
+const BATCH: usize = 100;
+/// The tasks that share a client.
+const TASKS: usize = 64;
 
 /// The system that a call goes to.
 struct Target<'a> {
@@ -109,17 +57,20 @@ impl Target<'_> {
 pub(super) fn section(args: &Args, _: &Programs) -> Result<String, String> {
     let args = &Args { repetitions: args.repetitions.min(RUNS_MAX), ..args.clone() };
     let mut clusters = Clusters::default();
+    let rows = &rows::all();
     let (lines, failed) =
-        crate::measure_all(args, ROWS, |peer, case, programs| clusters.measure(peer, case, programs))?;
+        crate::measure_all(args, rows, |peer, case, programs| clusters.measure(peer, case, programs))?;
 
     let (other, lines): (Vec<Line>, Vec<Line>) =
         lines.into_iter().partition(|line| line.commit == OTHER_BUILD);
-    if args.pgo.is_none() && !other.is_empty() {
-        println!("\nThe {OTHER_BUILD}:\n\n{}", table(&other, &lines, None));
+    if !other.is_empty() {
+        println!("\nThe {OTHER_BUILD}:\n\n{}", table(rows, &other, &lines));
     }
 
-    let table = table(&lines, &lines, args.pgo.is_some().then_some(other.as_slice()));
-    report::unless_failed(failed, format!("{table}\nMedian (min–max) of {} runs.\n", args.repetitions))
+    report::unless_failed(
+        failed,
+        format!("{}\nMedian (min–max) of {} runs.\n", table(rows, &lines, &lines), args.repetitions),
+    )
 }
 
 /// The clusters of the present row, by system and binary.
@@ -147,8 +98,8 @@ impl Clusters {
 
         let before = Clocks::read(&cluster)?;
         let per_second = match case.call {
-            Call::Python(name) => run_python(name, &target),
-            Call::Rust(call) => rust::per_second(call, &target),
+            Call::Python(feature) => run_python(feature, &target),
+            Call::Rust(feature) => rust::per_second(feature, &target),
             Call::Command(call) => command::per_second(call, &target),
         }?;
         let foreign_cores = Clocks::read(&cluster)?.foreign_cores_since(&before);
@@ -192,16 +143,41 @@ fn small_value() -> String {
     "x".repeat(BASE.value_bytes)
 }
 
+/// Bytes that are no text.
+fn large_value() -> Vec<u8> {
+    std::iter::repeat_with(|| fastrand::u8(..)).take(LARGE_BYTES).collect()
+}
+
+/// A part of a large JSON value.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Record {
+    id: usize,
+    name: String,
+    tags: Vec<String>,
+    on: bool,
+}
+
+/// About [`LARGE_BYTES`] as JSON. `python.py` makes the same.
+fn document() -> Vec<Record> {
+    let record =
+        |id| Record { id, name: format!("user {id}"), tags: vec!["red".into(), "green".into()], on: true };
+    (0..LARGE_BYTES / 63).map(record).collect()
+}
+
 /// Lets `python.py` time a call. Returns the calls per second.
-fn run_python(name: &str, target: &Target) -> Result<f64, String> {
+fn run_python(feature: Feature, target: &Target) -> Result<f64, String> {
     let settings = serde_json::json!({
         "system": target.peer.to_string(),
-        "call": name,
+        "call": feature,
         "port": target.cluster.leader.port(),
         "copies": target.copies(),
         "prefix": KEY_PREFIX,
         "keys": target.work.keys,
         "value": small_value(),
+        "large_bytes": LARGE_BYTES,
+        "records": document().len(),
+        "batch": BATCH,
+        "tasks": TASKS,
         "warm_up_s": WARM_UP.as_secs_f64(),
         "measured_s": MEASURED.as_secs_f64(),
     });
@@ -212,28 +188,22 @@ fn run_python(name: &str, target: &Target) -> Result<f64, String> {
     printed.trim().parse().map_err(|_| format!("Python printed {printed:?} instead of a rate"))
 }
 
-/// A row for each call: its time in both systems, and the ratio of their speeds.
-fn table(ours: &[Line], theirs: &[Line], pgo: Option<&[Line]>) -> String {
-    let mut head = vec!["work", "peer", "quorate's time", "the peer's time", "speed ÷ the peer's"];
-    head.extend(pgo.map(|_| "with PGO"));
-    let mut table = vec![head.into_iter().map(str::to_owned).collect()];
-
-    for row in ROWS {
+/// A line for each work, with a cell for each interface: its time, and its speed divided by the peer's.
+fn table(rows: &[Row<Case>], ours: &[Line], theirs: &[Line]) -> String {
+    let cell = |row: &Row<Case>| {
         let (own, peer) = (row.peers[0], row.peers[1]);
-        let speed = |ours| {
-            let pairs = report::Pairs::of(row.title, (ours, own), (theirs, peer));
-            pairs
-                .ratio(|figures| figures.per_second)
-                .map_or_else(|| "–".to_owned(), |ratio| ratio + pairs.mark)
-        };
-        let mut cells = vec![
-            row.title.to_owned(),
-            row.work.peer_client.to_owned(),
-            time_per_call(&report::of_one(ours, row.title, own)),
-            time_per_call(&report::of_one(theirs, row.title, peer)),
-            speed(ours),
-        ];
-        cells.extend(pgo.map(speed));
+        let pairs = report::Pairs::of(row.title, (ours, own), (theirs, peer));
+        let speed = pairs.ratio(|figures| figures.per_second)?;
+        Some(format!("{}: {speed}{}", time_per_call(&report::of_one(ours, row.title, own)), pairs.mark))
+    };
+
+    let interfaces = ["Python", "Rust", "command"];
+    let mut table = vec![["work", "the peer's"].iter().chain(&interfaces).map(ToString::to_string).collect()];
+    for calls in rows.chunk_by(|one, other| one.work.work == other.work.work) {
+        let mut cells = vec![calls[0].work.work.to_owned(), calls[0].work.counterpart.to_owned()];
+        cells.extend(interfaces.map(|interface| {
+            calls.iter().find(|row| row.work.interface() == interface).and_then(cell).unwrap_or_default()
+        }));
         table.push(cells);
     }
     markdown(&table)

@@ -21,9 +21,6 @@ import quorate
 
 HOST = "127.0.0.1"
 KEY = "python"
-LARGE = random.randbytes(200_000)
-TRANSACTION_KEYS = [f"transaction/{nth}" for nth in range(100)]
-TASKS = 64
 SCAN_COUNT = 1000
 WAIT_MS = 1000
 
@@ -41,6 +38,11 @@ class Settings:
     prefix: str
     keys: int
     value: str
+    large_bytes: int
+    # The length of the large JSON value.
+    records: int
+    batch: int
+    tasks: int
     warm_up_s: float
     measured_s: float
 
@@ -48,12 +50,26 @@ class Settings:
     def url(self) -> str:
         return f"http://{HOST}:{self.port}"
 
+    def document(self) -> list[dict[str, Any]]:
+        return [{"id": nth, "name": f"user {nth}", "tags": ["red", "green"], "on": True} for nth in range(self.records)]
+
+    def batch_keys(self) -> list[str]:
+        return [f"transaction/{nth}" for nth in range(self.batch)]
+
 
 def quorate_calls(settings: Settings) -> dict[str, Call]:
     store = quorate.Client(settings.url, consistency="session")
     value = settings.value
-    store.put("large", LARGE)
+    large = random.randbytes(settings.large_bytes)
+    document = settings.document()
+    batch_keys = settings.batch_keys()
+
+    store.put("bytes", large)
+    store.put("document", document)
+    for nth in range(settings.batch):
+        store.put("history", nth)
     last_version = store.put(KEY, value)
+    events = store.watch(KEY)
     counts = itertools.count(store.increment("counter").value + 1)
 
     def has(entry: quorate.Entry | None, expected: object) -> bool:
@@ -69,7 +85,7 @@ def quorate_calls(settings: Settings) -> dict[str, Call]:
             return held.owned()
 
     def transaction() -> bool:
-        result = store.txn(then=[quorate.Put(key, value) for key in TRANSACTION_KEYS])
+        result = store.txn(then=[quorate.Put(key, value) for key in batch_keys])
         return result.succeeded and is_new(result.version)
 
     def list_all() -> bool:
@@ -79,10 +95,17 @@ def quorate_calls(settings: Settings) -> dict[str, Call]:
     return {
         "get": lambda: has(store.get(KEY), value),
         "get_latest": lambda: has(store.get(KEY, consistency="latest"), value),
-        "get_large": lambda: has(store.get("large"), LARGE),
+        "get_missing": lambda: store.get("missing") is None,
         "put": lambda: is_new(store.put(KEY, value)),
-        "put_large": lambda: is_new(store.put("large", LARGE)),
         "increment": lambda: has(store.increment("counter"), next(counts)),
+        "update": lambda: has(store.update("counter", lambda count: count + 1), next(counts)),
+        "delete": lambda: is_new(store.put("brief", value)) and store.delete("brief"),
+        "get_bytes": lambda: has(store.get("bytes"), large),
+        "put_bytes": lambda: is_new(store.put("bytes", large)),
+        "get_document": lambda: has(store.get("document"), document),
+        "put_document": lambda: is_new(store.put("document", document)),
+        "watch": lambda: store.put(KEY, value) == next(events).version,
+        "history": lambda: len(store.history("history", limit=settings.batch).changes) == settings.batch,
         "lock": lock,
         "transaction": transaction,
         "list": list_all,
@@ -93,7 +116,16 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
     # Its pool gives a single thread the same connection each time, as `WAIT` needs it.
     store: Any = redis.Redis(HOST, settings.port)
     value = settings.value.encode()
-    store.mset({KEY: value, "large": LARGE})
+    large = random.randbytes(settings.large_bytes)
+    document = settings.document()
+    batch_keys = settings.batch_keys()
+
+    store.mset({KEY: value, "bytes": large, "document": json.dumps(document)})
+    for nth in range(settings.batch):
+        store.xadd("history", {"value": nth})
+    subscription = store.pubsub(ignore_subscribe_messages=True)
+    subscription.subscribe(KEY)
+    events = subscription.listen()
     counts = itertools.count(store.incr("counter") + 1)
 
     def is_replicated() -> bool:
@@ -105,6 +137,19 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
         result, copies = pipeline.wait(settings.copies, WAIT_MS).execute()
         return bool(result == expected and copies >= settings.copies)
 
+    def update() -> bool:
+        with store.pipeline() as pipeline:
+            pipeline.watch("counter")
+            count = int(pipeline.get("counter")) + 1
+            pipeline.multi()
+            pipeline.set("counter", count).execute()
+        return count == next(counts) and is_replicated()
+
+    def watch() -> bool:
+        pipeline = store.pipeline(transaction=False).set(KEY, value).publish(KEY, value)
+        *_, copies = pipeline.wait(settings.copies, WAIT_MS).execute()
+        return bool(copies >= settings.copies and next(events)["data"] == value)
+
     def lock() -> bool:
         with store.lock("lock", timeout=10):
             was_replicated = is_replicated()
@@ -112,7 +157,7 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
 
     def transaction() -> bool:
         pipeline = store.pipeline(transaction=True)
-        for key in TRANSACTION_KEYS:
+        for key in batch_keys:
             pipeline.set(key, value)
         return all(pipeline.execute()) and is_replicated()
 
@@ -130,10 +175,17 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
         "get": lambda: store.get(KEY) == value,
         # Valkey has only one kind of read.
         "get_latest": lambda: store.get(KEY) == value,
-        "get_large": lambda: store.get("large") == LARGE,
+        "get_missing": lambda: store.get("missing") is None,
         "put": lambda: write(True, "SET", KEY, value),
-        "put_large": lambda: write(True, "SET", "large", LARGE),
         "increment": lambda: write(next(counts), "INCR", "counter"),
+        "update": update,
+        "delete": lambda: write(True, "SET", "brief", value) and write(1, "DEL", "brief"),
+        "get_bytes": lambda: store.get("bytes") == large,
+        "put_bytes": lambda: write(True, "SET", "bytes", large),
+        "get_document": lambda: json.loads(store.get("document")) == document,
+        "put_document": lambda: write(True, "SET", "document", json.dumps(document, separators=(",", ":"))),
+        "watch": watch,
+        "history": lambda: len(store.xrevrange("history", count=settings.batch)) == settings.batch,
         "lock": lock,
         "transaction": transaction,
         "list": list_all,
@@ -151,7 +203,7 @@ def repeat(call: Call, seconds: float) -> float:
     return calls / spent
 
 
-async def repeat_in_tasks(call: Callable[[], Awaitable[bool]], seconds: float) -> float:
+async def repeat_in_tasks(call: Callable[[], Awaitable[bool]], tasks: int, seconds: float) -> float:
     """Returns the calls per second of all tasks together."""
 
     async def task() -> int:
@@ -163,14 +215,14 @@ async def repeat_in_tasks(call: Callable[[], Awaitable[bool]], seconds: float) -
         return calls
 
     start = time.perf_counter()
-    calls = sum(await asyncio.gather(*(task() for _ in range(TASKS))))
+    calls = sum(await asyncio.gather(*(task() for _ in range(tasks))))
     return calls / (time.perf_counter() - start)
 
 
 async def get_in_tasks(settings: Settings) -> float:
     async def measure(call: Callable[[], Awaitable[bool]]) -> float:
-        await repeat_in_tasks(call, settings.warm_up_s)
-        return await repeat_in_tasks(call, settings.measured_s)
+        await repeat_in_tasks(call, settings.tasks, settings.warm_up_s)
+        return await repeat_in_tasks(call, settings.tasks, settings.measured_s)
 
     async def get_from_quorate() -> bool:
         entry = await ours.get(KEY)

@@ -1,13 +1,11 @@
 //! A request to any of the nodes, and whether it may be repeated.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::de::{IgnoredAny, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 
-use super::{BaseUrl, Failure, Response, Transport};
+use super::{BaseUrl, Failure, Response, Transport, subject};
 use crate::error::{Result, invalid};
 
 /// The effect that a request may have: without a response to a change, nobody knows if it was made.
@@ -197,49 +195,19 @@ impl<'a> NodeRequest<'a> {
 
     /// As from a cache that ignores the query, or a proxy that mixes up its connections.
     fn is_for_other_key(&self, response: &Response) -> bool {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Keys {
-            key: Option<String>,
-            #[serde(deserialize_with = "names")]
-            data: Vec<String>,
-            events: Vec<Keys>,
-        }
-        let keys = |json: &[u8]| serde_json::from_slice::<Keys>(json).unwrap_or_default();
         match self {
-            NodeRequest::Get { path: "/read" | "/data" | "/watch", query } => {
-                let Keys { key, data, events } = keys(&response.body);
-                let changed = events.into_iter().filter_map(|event| event.key);
-                key.into_iter().chain(data).chain(changed).any(|key| !query.selects(&key))
+            NodeRequest::Get { path: "/read", query } => {
+                subject::key(&response.body).is_some_and(|key| !query.selects(&key))
+            }
+            NodeRequest::Get { path: "/data" | "/watch", query } => {
+                subject::listed_keys(&response.body).any(|key| !query.selects(&key))
             }
             NodeRequest::Post { path: "/write" | "/delete" | "/increment", body, .. } => {
-                keys(&response.body).key.is_some_and(|key| Some(key) != keys(body).key)
+                subject::key(&response.body).is_some_and(|key| Some(key) != subject::key(body))
             }
             _ => false,
         }
     }
-}
-
-/// The names of an object.
-fn names<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    struct Names;
-
-    impl<'de> Visitor<'de> for Names {
-        type Value = Vec<String>;
-
-        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-            formatter.write_str("an object")
-        }
-
-        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<String>, A::Error> {
-            let mut names = Vec::new();
-            while let Some((name, IgnoredAny)) = map.next_entry()? {
-                names.push(name);
-            }
-            Ok(names)
-        }
-    }
-    deserializer.deserialize_map(Names)
 }
 
 /// An idempotency key as the value of the header. Only a name with a space inside needs quotes; any other one is sent as it is, because

@@ -226,11 +226,12 @@ impl Transport {
     }
 
     pub(super) async fn read(&self, mut response: reqwest::Response) -> reqwest::Result<Response> {
-        let mut body = Vec::new();
+        // Not into a growing buffer, which would copy a large body several times.
+        let mut chunks = Vec::new();
         while let Some(chunk) = self.chunk(&mut response).await? {
-            body.extend_from_slice(&chunk);
+            chunks.push(chunk);
         }
-        Ok(Response { body: body.into(), ..Response::begun(&response) })
+        Ok(Response { body: chunks.concat().into(), ..Response::begun(&response) })
     }
 
     pub(super) async fn chunk(&self, response: &mut reqwest::Response) -> reqwest::Result<Option<Bytes>> {

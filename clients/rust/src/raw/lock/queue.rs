@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::Moment;
 use super::requests::{Creation, send, transact};
-use crate::raw::{Attempts, Effect, NodeRequest, Nodes, QueryParams, millis};
+use crate::raw::{Attempts, Effect, NodeRequest, Nodes, OrderedMap, QueryParams, millis};
 use crate::read::Listing;
 use crate::{Cause, Compare, Entry, Error, Op, Result, Txn};
 
@@ -122,7 +122,7 @@ impl Queue {
         let listed =
             send(&self.nodes, &NodeRequest::Get { path: "/data", query }, &mut Attempts::default()).await;
         let Some(response) = self.unless_rejected(listed).await? else { return Ok(None) };
-        let Listing::<Entry> { version, data } = response.parse(Effect::Read)?;
+        let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
         // Another `#` belongs to the name of another lock.
         let is_rival = |key: &str| {
             key != self.ticket && key.strip_prefix(&self.prefix).is_some_and(|id| !id.contains('#'))
