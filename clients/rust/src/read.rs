@@ -60,7 +60,6 @@ pub struct List<'a> {
 #[derive(Deserialize)]
 pub(crate) struct Listing<Item> {
     pub version: u64,
-    /// In key order.
     pub data: OrderedMap<String, Item>,
 }
 
@@ -217,7 +216,10 @@ impl<'a> IntoFuture for List<'a> {
             let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
             // A quorum-mode follower may hold entries above its own version.
             client.note(data.iter().map(|(_, entry)| entry.version).fold(version, u64::max));
-            Ok(data.into_iter().map(|(key, entry)| Entry { key, ..entry }).collect())
+            let mut entries = Vec::from_iter(data.into_iter().map(|(key, entry)| Entry { key, ..entry }));
+            // A gateway may have reordered the fields. For sorted keys, this is one pass.
+            entries.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+            Ok(entries)
         })
     }
 }
