@@ -182,12 +182,14 @@ fn links_use_a_stream_unless_either_end_has_it_off() {
         let mut cluster = processes::Cluster::start(
             1,
             1,
-            &[("LOG", "quorate::http=debug,info"), ("PEER_STREAM", at_follower)],
+            &[("LOG", "quorate::http=debug,info"), ("PEER_STREAM", at_leader.min(at_follower))],
         );
-        cluster.nodes[0].set("PEER_STREAM", at_leader);
-        cluster.kill(&[0]);
-        cluster.restart(&[0]);
-        cluster.nodes[0].wait_ready();
+        // It is turned on later, not off, because the first heartbeat would already open a stream.
+        let changed = usize::from(at_follower > at_leader);
+        cluster.nodes[changed].set("PEER_STREAM", "1");
+        cluster.kill(&[changed]);
+        cluster.restart(&[changed]);
+        cluster.nodes[changed].wait_ready();
         check_stream(&cluster.nodes[0], &cluster.nodes[1], ["/replicate", "/heartbeat"], is_expected);
         drop(cluster);
 
