@@ -5,7 +5,7 @@
 #   scripts/compare_peers.sh page --pgo BINARY       the same, with the binary of scripts/pgo.sh too: about an hour
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh page --rows disks --peers quorate,valkey   the default write, and Valkey's WAITAOF
-#   scripts/compare_peers.sh page --rows programs    the client libraries and the command: about three minutes
+#   scripts/compare_peers.sh page --rows programs    the client libraries and the command: about five minutes
 #   scripts/compare_peers.sh page --peers quorate,raft       neither Valkey nor etcd, so neither is installed
 #   scripts/measure.sh page --help                   builds the measuring program, and lists all its options
 #

@@ -170,13 +170,12 @@ fn compare(args: &Args, rows: &[Row]) -> Result<String, String> {
     let (other, lines): (Vec<Line>, Vec<Line>) =
         lines.into_iter().partition(|line| line.commit == OTHER_BUILD);
 
-    let mut text = report::summary(rows, &lines);
-    if args.pgo.is_some() {
-        text += &report::ratios(rows, Some("PGO"), &other, &lines);
-    } else if !other.is_empty() {
-        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(rows, None, &lines, &other));
+    if !other.is_empty() && args.pgo.is_none() {
+        println!("\nThis build ÷ the {OTHER_BUILD}:\n{}", report::ratios(rows, &lines, &other));
     }
-    report::unless_failed(failed, text)
+
+    let pgo = args.pgo.as_ref().map(|_| other.as_slice());
+    report::unless_failed(failed, report::summary(rows, &lines, pgo))
 }
 
 /// The systems whose memory is measured. Not etcd: filling it takes longer than all the others together.

@@ -54,29 +54,37 @@ pub(super) fn by_system(figures: &[&str], systems: &[(impl Display, Vec<String>)
     markdown(&rows)
 }
 
-/// The tables of the benchmark page: each figure with its spread, and their [`ratios`].
-pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
-    let theirs: Vec<Line> = lines.iter().filter(|line| !line.peer.is_own()).cloned().collect();
-    let ratios = ratios(rows, None, lines, &theirs);
-    let head = ["work", "system", "operations/s", "p50 µs", "p99 µs", "CPU µs"];
-    let mut table = vec![head.map(str::to_owned).to_vec()];
+/// The table of a comparison: each figure with its spread, and our throughput divided by the peer's. With the
+/// lines of the `pgo` build, that ratio gets a second column.
+pub(super) fn summary(rows: &[Row], lines: &[Line], pgo: Option<&[Line]>) -> String {
+    let mut builds = vec![("÷ the peer's", lines)];
+    builds.extend(pgo.map(|pgo| ("PGO ÷ the peer's", pgo)));
+
+    let mut head = vec!["work", "system", "operations/s"];
+    head.extend(builds.iter().map(|(title, _)| title));
+    head.extend(["p50 µs", "p99 µs", "CPU µs"]);
+    let mut table = vec![Vec::from_iter(head.into_iter().map(str::to_owned))];
+
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
-        let own = of_one(lines, row.title, peer);
-        if own.is_empty() {
+        let runs = of_one(lines, row.title, peer);
+        if runs.is_empty() {
             continue;
         }
-        let cell = |get: fn(&Figures) -> f64| with_spread(own.iter().map(|figures| get(figures)));
-        table.push(vec![
-            row.title.to_owned(),
-            marked(peer, &own),
-            cell(|f| f.per_second),
-            cell(|f| f.p50_us),
-            cell(|f| f.p99_us),
-            cell(|f| f.nodes_cpu_us),
-        ]);
+
+        let cell = |get: fn(&Figures) -> f64| with_spread(runs.iter().map(|figures| get(figures)));
+        let speed = |build| {
+            let other = row.peers.iter().find(|other| peer.is_own() && !other.is_own())?;
+            let pairs = Pairs::of(row.title, (build, peer), (lines, *other));
+            Some(pairs.ratio(|f| f.per_second)? + pairs.mark)
+        };
+        let mut cells = vec![row.title.to_owned(), marked(peer, &runs), cell(|f| f.per_second)];
+        cells.extend(builds.iter().map(|(_, build)| speed(build).unwrap_or_default()));
+        cells.extend([cell(|f| f.p50_us), cell(|f| f.p99_us), cell(|f| f.nodes_cpu_us)]);
+        table.push(cells);
     }
+
     let errors: u64 = lines.iter().map(|line| line.figures.errors).sum();
-    let mut text = markdown(&table) + &ratios;
+    let mut text = markdown(&table);
     if errors > 0 {
         let _ = writeln!(text, "\nFailed requests: {errors}.");
     }
@@ -84,8 +92,7 @@ pub(super) fn summary(rows: &[Row], lines: &[Line]) -> String {
 }
 
 /// A table of our figures divided by theirs. Each ratio is of two runs of the same repetition, which met the machine at the same speed.
-/// `build` names ours, in place of the system.
-pub(super) fn ratios(rows: &[Row], build: Option<&str>, ours: &[Line], theirs: &[Line]) -> String {
+pub(super) fn ratios(rows: &[Row], ours: &[Line], theirs: &[Line]) -> String {
     let mut table = vec![["work", "ratio", "operations/s", "p50", "CPU"].map(str::to_owned).to_vec()];
     for (row, peer) in rows.iter().flat_map(|row| row.peers.iter().map(move |peer| (row, *peer))) {
         let Some(&own) = row.peers.iter().find(|peer| peer.is_own()) else { continue };
@@ -94,8 +101,7 @@ pub(super) fn ratios(rows: &[Row], build: Option<&str>, ours: &[Line], theirs: &
         if let [Some(rate), Some(p50), Some(cpu)] =
             [pairs.ratio(|f| f.per_second), pairs.ratio(|f| f.p50_us), pairs.ratio(|f| f.nodes_cpu_us)]
         {
-            let name = build.map_or_else(|| own.to_string(), str::to_owned);
-            table.push(vec![row.title.to_owned(), format!("{name} ÷ {peer}{mark}"), rate, p50, cpu]);
+            table.push(vec![row.title.to_owned(), format!("{own} ÷ {peer}{mark}"), rate, p50, cpu]);
         }
     }
     if table.len() > 1 { format!("\n{}", markdown(&table)) } else { String::new() }
@@ -171,28 +177,42 @@ mod tests {
         lines.push(line(Peer::Quorate, 900_000.0, 1.0));
         lines.push(line(Peer::Valkey, 200_000.0, 1.0));
 
-        let text = summary(QUORUM, &lines);
+        let text = summary(QUORUM, &lines, None);
         assert!(text.contains("| quorate | 200,000 (100,000–300,000) |"), "{text}");
         assert!(text.contains("| valkey* |"), "{text}");
         assert!(text.ends_with("|\n"), "{text}");
     }
 
+    fn runs(peer: Peer, rates: [f64; 3]) -> Vec<Line> {
+        let run = |repetition: usize| Line { repetition, ..line(peer, rates[repetition], 0.0) };
+        (0..3).map(run).collect()
+    }
+
     #[test]
     fn ratios_are_taken_within_each_repetition() {
-        let runs = |peer, rates: [f64; 3]| -> Vec<Line> {
-            let run = |repetition: usize| Line { repetition, ..line(peer, rates[repetition], 0.0) };
-            (0..3).map(run).collect()
-        };
         let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
-        let table = |rates| ratios(QUORUM, None, &ours, &runs(Peer::Valkey, rates));
+        let table = |rates| ratios(QUORUM, &ours, &runs(Peer::Valkey, rates));
         // The ranges of the rates overlap, but every pair has the same winner.
         assert!(table([100.0, 200.0, 300.0]).contains(" 1.20 (1.10–1.30) |"));
         assert!(table([220.0, 200.0, 300.0]).contains(" 1.20 (0.50–1.30), no clear difference |"));
-        assert_eq!(ratios(QUORUM, None, &ours, &[]), "");
+        assert_eq!(ratios(QUORUM, &ours, &[]), "");
+    }
 
-        let plain = runs(Peer::Quorate, [100.0, 200.0, 300.0]);
-        let table = ratios(QUORUM, Some("PGO"), &ours, &plain);
-        assert!(table.contains("| PGO ÷ quorate | 1.20 (1.10–1.30) |"), "{table}");
+    #[test]
+    fn one_table_compares_each_build_with_the_peer() {
+        let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
+        let lines = [ours, runs(Peer::Valkey, [100.0, 200.0, 300.0])].concat();
+        let pgo = runs(Peer::Quorate, [150.0, 400.0, 750.0]);
+        let column = |table: &str, nth: usize| {
+            let cells = table.lines().map(|line| line.split('|').nth(nth).unwrap().trim().to_owned());
+            Vec::from_iter(cells.filter(|cell| !cell.starts_with('-')))
+        };
+
+        let table = summary(QUORUM, &lines, Some(&pgo));
+        assert_eq!(column(&table, 2), ["system", "quorate", "valkey"]);
+        assert_eq!(column(&table, 4), ["÷ the peer's", "1.20 (1.10–1.30)", ""]);
+        assert_eq!(column(&table, 5), ["PGO ÷ the peer's", "2.00 (1.50–2.50)", ""]);
+        assert_eq!(column(&summary(QUORUM, &lines, None), 5)[0], "p50 µs");
     }
 
     #[test]
