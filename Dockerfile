@@ -2,7 +2,7 @@
 #
 # scripts/base_images.sh makes both images named by FROM where no registry is in reach.
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 LABEL org.opencontainers.image.title=quorate
 WORKDIR /build
 # The dependencies first, under an empty program: this layer is made anew only when the manifest or the lock changes.

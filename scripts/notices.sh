@@ -22,10 +22,13 @@ notice() {
 
 # For a crate that is published without the text of its licence: standard_text DIRECTORY LICENCE.
 standard_text() {
-  local authors
-  authors=$(sed -n '/^authors = \[/{:more; /]$/!{N; b more}; p}' "$1/Cargo.toml" | grep -o '"[^"]*"' | tr -d '"') ||
-    fail "$work has no licence file, and names no authors"
-  notice authors "Copyright (c) ${authors//$'\n'/, }"
+  local authors copyright
+  if authors=$(sed -n '/^authors = \[/{:more; /]$/!{N; b more}; p}' "$1/Cargo.toml" | grep -o '"[^"]*"' | tr -d '"'); then
+    copyright="Copyright (c) ${authors//$'\n'/, }"
+  else
+    copyright=$(grep --only-matching 'Copyright .*' "$1/Cargo.toml.orig") || fail "$work has no licence file, and names no authors"
+  fi
+  notice authors "$copyright"
   case $2 in
     MIT) notice MIT "$(sed -n '/^Permission/,$p' LICENSE-MIT)" ;;
     Apache-2.0 | "MIT OR Apache-2.0" | "Apache-2.0 OR MIT") notice Apache-2.0 "$(<LICENSE-APACHE)" ;;

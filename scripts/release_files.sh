@@ -43,7 +43,7 @@ for directory in "${directories[@]}"; do
   done
 done
 
-wheel build==1.6.1 flit_core==3.12.0 >&2
+wheel build==1.6.1 flit_core==4.2.0 >&2
 "$tools/bin/python" -m build --no-isolation --wheel --outdir "$files" clients/python >&2
 # Python writes 1.0.0-rc.1 as 1.0.0rc1.
 python_version=$(sed --regexp-extended 's/-([a-z]+)\.?/\1/' <<<"$version")

@@ -21,7 +21,7 @@ jobs:
     timeout-minutes: 90
     env:
       # rust-toolchain.toml follows `stable`, whose new lints would fail an unchanged commit.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
     steps:
       - uses: actions/checkout@v5
         with:

@@ -23,6 +23,6 @@ prepare() {
   fi
   export QUORATE_BIN PYTHONDONTWRITEBYTECODE=1
   conda consul=1.7.3
-  wheel pytest==9.2.0 httpx==0.29.0 py-consul==1.8.0
+  wheel pytest==9.2.0 httpx==0.29.0 py-consul==1.9.0
   PATH=$tools/bin:$PATH
 }

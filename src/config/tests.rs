@@ -189,7 +189,7 @@ fn a_secret_is_never_shown() {
 fn a_follower_ignores_what_only_a_leader_needs() {
     let config =
         check(FOLLOWER, &[("WRITE_QUORUM", "6"), ("MIN_DELAY", "0ms"), ("MAX_DELAY", "0ms")]).unwrap();
-    assert!(matches!(config.role, RoleConfig::Follower));
+    std::assert_matches!(config.role, RoleConfig::Follower);
 }
 
 #[test]
@@ -328,7 +328,7 @@ fn wrong_settings_of_raft_mode_are_refused_by_name() {
     }
     for (text, expected) in [("normal", Synchronous::Normal), ("off", Synchronous::Off)] {
         let config = check(&[("MODE", "raft")], &[("SYNCHRONOUS", text)]).unwrap();
-        assert!(matches!(config.role, RoleConfig::Member(member) if member.synchronous == expected));
+        std::assert_matches!(config.role, RoleConfig::Member(member) if member.synchronous == expected);
     }
     let grpc = check(&[("MODE", "grpc")], &[("ROLE", "follower")]).unwrap_err().to_string();
     assert!(grpc.contains("raft"), "{grpc}");
@@ -477,7 +477,7 @@ fn paths_that_another_tool_was_to_interpret_are_rejected_or_named() {
 fn switches_and_the_quorum_take_words() {
     let config = from_vars(&[LEADER, &[("WRITE_QUORUM", "all"), ("ALLOW_FAULTS", "true")]].concat());
     assert!(config.allow_faults);
-    assert!(matches!(config.role, RoleConfig::Leader(LeaderConfig { write_quorum: 5, .. })));
+    std::assert_matches!(config.role, RoleConfig::Leader(LeaderConfig { write_quorum: 5, .. }));
     let config = from_vars(&[("MODE", "raft"), ("WRITE_QUORUM", "ALL"), ("BOOTSTRAP", "Yes")]);
     let RoleConfig::Member(member) = config.role else { panic!("not a member") };
     assert_eq!((member.write_quorum, member.bootstrap), (Some(usize::MAX), true));

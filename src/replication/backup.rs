@@ -435,7 +435,7 @@ mod tests {
         assert!(backups.enter().is_err(), "it has asked for more since");
         tokio::time::advance(STALL_MAX).await;
         let next = backups.enter().unwrap().begin(viewed(&store), "n");
-        assert!(matches!(stalled.fill(&mut Vec::new(), 1), Err(BackupCut::Stalled)));
+        std::assert_matches!(stalled.fill(&mut Vec::new(), 1), Err(BackupCut::Stalled));
         drop(stalled);
         assert!(backups.enter().is_err(), "the place is the next one's");
         drop(next);

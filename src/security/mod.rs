@@ -33,6 +33,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use sha2::{Digest, Sha256};
@@ -290,15 +291,11 @@ impl Security {
 pub(crate) fn random_hex(count: usize) -> Result<String, String> {
     let mut bytes = vec![0; count];
     PROVIDER.secure_random.fill(&mut bytes).map_err(|_| "the system gives no random numbers")?;
-    Ok(hex(&bytes))
+    Ok(HEXLOWER.encode(&bytes))
 }
 
 /// A short digest of a set.
 fn digest(items: impl Iterator<Item = Vec<u8>>) -> String {
     let sorted = std::collections::BTreeSet::from_iter(items);
-    hex(&sorted.iter().fold(Sha256::new(), Sha256::chain_update).finalize()[..6])
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&sorted.iter().fold(Sha256::new(), Sha256::chain_update).finalize()[..6])
 }

@@ -12,13 +12,14 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use quorate_client::raw::{tokens_and_comments, trim_token};
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::SetOnce;
 
 use super::reload::File;
-use super::{Source, digest, hex, random_hex, save};
+use super::{Source, digest, random_hex, save};
 
 /// The format of a line.
 const FORMAT: u32 = 1;
@@ -112,9 +113,7 @@ impl Record {
     }
 
     fn digest(&self) -> Option<[u8; 32]> {
-        let digits: Vec<u32> = self.sha256.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-        let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect();
-        bytes.try_into().ok().filter(|_| digits.len() == 64)
+        HEXLOWER_PERMISSIVE.decode(self.sha256.as_bytes()).ok()?.try_into().ok()
     }
 }
 
@@ -151,7 +150,9 @@ impl Grant {
 
     /// A digest of `text` that differs for every name.
     pub(crate) fn digest(&self, text: &[u8]) -> String {
-        hex(&Sha256::new_with_prefix(&self.record.name).chain_update([0]).chain_update(text).finalize())
+        HEXLOWER.encode(
+            &Sha256::new_with_prefix(&self.record.name).chain_update([0]).chain_update(text).finalize(),
+        )
     }
 }
 
@@ -308,7 +309,7 @@ impl TokenFile {
             name: name.into(),
             role,
             prefixes,
-            sha256: hex(&Sha256::digest(&token)),
+            sha256: HEXLOWER.encode(&Sha256::digest(&token)),
         };
         record.check()?;
         self.lines.push((serde_json::to_string(&record).map_err(|error| error.to_string())?, Some(record)));

@@ -213,10 +213,10 @@ mod tests {
         };
         let sent = async {
             send(Method::PUT, "/1").await.unwrap();
-            assert!(matches!(send(Method::PUT, "/2").await, Err(Failure::NoResponse(_))));
+            std::assert_matches!(send(Method::PUT, "/2").await, Err(Failure::NoResponse(_)));
             send(Method::PUT, "/3").await.unwrap();
             send(Method::GET, "/4").await.unwrap();
-            assert!(matches!(send(Method::DELETE, "/5").await, Err(Failure::NoResponse(_))));
+            std::assert_matches!(send(Method::DELETE, "/5").await, Err(Failure::NoResponse(_)));
         };
         tokio::join!(played, sent);
     }

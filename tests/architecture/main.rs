@@ -2,8 +2,6 @@
 //!
 //! Each rule is a function from input to problems, and each test also feeds it input that it must reject.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, its helpers included")]
-
 #[cfg(feature = "bench")]
 mod cli_reference;
 mod cycles;

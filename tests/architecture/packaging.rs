@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use data_encoding::HEXLOWER;
 use quorate::config::SETTINGS;
 use sha2::{Digest, Sha256};
 
@@ -82,7 +83,7 @@ fn the_example_env_lists_the_variables_of_the_compose_files() {
 fn the_vendored_script_is_as_it_was_published() {
     let script = fs::read(root().join("ui/uplot.iife.min.js")).unwrap();
     let published = "2d27e8ad3d228164525ce213f9dc716f39b4e3aee0cc773fb3491c96cf4921a2";
-    assert_eq!(format!("{:x}", Sha256::digest(script)), published);
+    assert_eq!(HEXLOWER.encode(&Sha256::digest(script)), published);
 }
 
 fn cargo(args: &str) -> String {

@@ -1,5 +1,4 @@
 //! Tests of whole nodes over real sockets, and of the real binary.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, its helpers included")]
 
 mod cli;
 mod client;

@@ -12,6 +12,7 @@
 //! Reads that may be old say nothing about the order of what was newest, so they are left out; they only tell which version a write had.
 
 #[path = "../sim/linearizability.rs"]
+#[expect(unreachable_pub, reason = "a test binary exports nothing")]
 #[cfg_attr(not(test), expect(dead_code, reason = "only the test needs the other judge"))]
 mod linearizability;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use data_encoding::HEXLOWER;
 use quorate::replication::backup::Restore;
 use quorate::store::Version;
 use sha2::{Digest, Sha256};
@@ -63,7 +64,7 @@ impl Past {
             };
             writeln!(text, "{{\"key\":{key},\"version\":{version},{value}}}").expect("a String takes it");
         }
-        let sha256 = Sha256::digest(&text).iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"));
+        let sha256 = HEXLOWER.encode(&Sha256::digest(&text));
         writeln!(text, "{{\"count\":{},\"sha256\":\"{sha256}\"}}", entries.len()).expect("a String takes it");
         let path = folder.path().join("backup");
         std::fs::write(&path, text).expect("a file for the backup");

@@ -200,7 +200,7 @@ fn read<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, 
         match bytes[..] {
             [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
             [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-            _ => String::from_utf8_lossy(&bytes).into_owned(),
+            _ => String::from_utf8_lossy_owned(bytes),
         }
     });
     text.map_err(|error| error.to_string())

@@ -17,6 +17,7 @@ mod tests;
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::mem::DropGuard;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
@@ -120,24 +121,15 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
     watch: Arc<LoadWatch>,
     work: impl FnOnce(&LoadWatch) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    /// Holds the watch until the load has ended.
-    struct CancelOnDrop(Option<Arc<LoadWatch>>);
-    impl Drop for CancelOnDrop {
-        fn drop(&mut self) {
-            if let Some(watch) = &self.0 {
-                watch.is_cancelled.store(true, Ordering::Relaxed);
-            }
-        }
-    }
     let (ended, end) = oneshot::channel();
-    let mut running = CancelOnDrop(Some(watch.clone()));
+    let cancel = DropGuard::new(watch.clone(), |watch| watch.is_cancelled.store(true, Ordering::Relaxed));
     std::thread::Builder::new()
         .name("bench-load".into())
         // Nobody waits for the result of a load that was cancelled.
         .spawn(move || drop(ended.send(work(&watch))))
         .map_err(|error| format!("cannot start a thread for the load: {error}"))?;
     let outcome = end.await.map_err(|_| "the load's thread failed".to_owned());
-    running.0 = None;
+    DropGuard::dismiss(cancel);
     outcome?
 }
 

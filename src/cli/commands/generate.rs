@@ -27,7 +27,7 @@ fn script(shell: Shell) -> String {
 
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "quorate", &mut script);
-    String::from_utf8_lossy(&script).into_owned()
+    String::from_utf8_lossy_owned(script)
 }
 
 #[derive(Args)]

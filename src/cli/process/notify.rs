@@ -3,7 +3,6 @@
 //! `READY=1` means that the node has loaded its data and listens, not that `/ready` returns 200. That needs other machines, and
 //! whoever starts them one after the other would wait at the first forever. `STATUS` follows `/ready`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
@@ -18,7 +17,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 const STOPPING_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Reports that the node has started, and then each change of `status`.
-pub(crate) async fn report_running(status: impl Fn() -> String) -> Infallible {
+pub(crate) async fn report_running(status: impl Fn() -> String) -> ! {
     let mut last = status();
     let mut is_heard = send(Some(NotifyState::Ready), &last).await;
     while is_heard {

@@ -4,7 +4,6 @@
 //! It wraps the router, where layers inside it would box and clone for each request. It knows the routes from `/openapi.json`, and
 //! answers any other path or method itself, so an operation without a description cannot be reached.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -140,7 +139,7 @@ impl Gate {
         request: Request,
         trace: Option<TraceContext>,
     ) -> Response {
-        let mut inner = service_fn(|request| self.dispatch(route, access, request).map(Ok::<_, Infallible>));
+        let mut inner = service_fn(|request| self.dispatch(route, access, request).map(Ok::<_, !>));
         let called = match &self.cors {
             Some(cors) => Either::Left(cors.layer(inner).call(request)),
             None => Either::Right(inner.call(request)),

@@ -8,7 +8,6 @@
 //! rest once the client has closed its side, or after [`LINGER`]. A socket with unread bytes would be reset,
 //! and the client might not see the response.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -208,7 +207,7 @@ impl Connection {
         gate: &'a Gate,
         origin: Origin,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response, Infallible>> + use<'a, Gate> {
+    ) -> impl Future<Output = Result<Response, !>> + use<'a, Gate> {
         let watch = &self.socket.watch;
         let (previous_at, at) = watch.work(!request.body().is_end_stream());
         let mut request = request.map(|body| match body.is_end_stream() {

@@ -2,6 +2,7 @@
 //! waiting client stops sending, which `hyper` does not look for once it allows half-closed connections.
 
 use std::io;
+use std::mem::DropGuard;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -69,14 +70,9 @@ impl SocketState {
 
     /// Waits until the client stops sending, unless it begins its next request first.
     pub(super) async fn left(&self) {
-        struct Waiting<'a>(&'a AtomicBool);
-        impl Drop for Waiting<'_> {
-            fn drop(&mut self) {
-                self.0.store(false, Ordering::Relaxed);
-            }
-        }
         self.is_waiting.store(true, Ordering::Relaxed);
-        let _waiting = Waiting(&self.is_waiting);
+        let _waiting =
+            DropGuard::new(&self.is_waiting, |is_waiting| is_waiting.store(false, Ordering::Relaxed));
         self.end.wait().await;
     }
 }

@@ -97,7 +97,7 @@ impl Turns {
             let turn = match work {
                 Work::OfNode => None,
                 Work::Small
-                    if self.free_polls.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok() =>
+                    if self.free_polls.try_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok() =>
                 {
                     None
                 }

@@ -9,6 +9,7 @@
 //! one. This module owns the framing and the running checksum, and does not know which kinds exist or what a text
 //! means.
 
+use std::fmt::NumBuffer;
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Read, Write};
 
@@ -49,9 +50,11 @@ impl FrameWriter {
 
     /// Appends a record.
     pub(crate) fn write(&mut self, kind: &str, text: impl AsRef<[u8]>) -> io::Result<()> {
-        let (text, mut length) = (text.as_ref(), itoa::Buffer::new());
+        let (text, mut length) = (text.as_ref(), NumBuffer::new());
         self.unsynced_bytes += text.len();
-        for part in [kind.as_bytes(), b" ", length.format(text.len()).as_bytes(), b"\n", text, b"\n"] {
+        for part in
+            [kind.as_bytes(), b" ", text.len().format_into(&mut length).as_bytes(), b"\n", text, b"\n"]
+        {
             self.file.write_all(part)?;
             self.checksum.add_bytes(part);
         }

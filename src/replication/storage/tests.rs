@@ -201,7 +201,7 @@ async fn a_database_without_its_newest_entries_is_not_opened() {
     let after = cut_power(folder.path());
     let wal = fs::File::options().write(true).open(after.path().join("raft.sqlite-wal")).unwrap();
     wal.set_len(wal.metadata().unwrap().len() - 100).unwrap();
-    assert!(matches!(error_of(after.path()), OpenError::Behind { .. }));
+    std::assert_matches!(error_of(after.path()), OpenError::Behind { .. });
 }
 
 #[tokio::test]
@@ -344,7 +344,7 @@ fn a_folder_is_for_one_process_and_must_be_writable() {
 
     let file = folder.path().join("file");
     fs::write(&file, b"").unwrap();
-    assert!(matches!(error_of(&file.join("below")), OpenError::Folder { .. }));
+    std::assert_matches!(error_of(&file.join("below")), OpenError::Folder { .. });
 }
 
 /// Shows R4.

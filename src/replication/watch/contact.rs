@@ -105,7 +105,7 @@ mod tests {
         monitor.observe(ready(failure())).await;
         assert_eq!(watches.enter().err().map(|rejected| rejected.reason), Some(Reason::NoLeader));
         for watch in [&mut live, &mut unread] {
-            assert!(matches!(watch.next().await, Watched::Lagged));
+            std::assert_matches!(watch.next().await, Watched::Lagged);
             assert_eq!(watch.interruption().map(|cause| cause.reason), Some(Reason::NoLeader));
         }
 

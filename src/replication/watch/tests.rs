@@ -175,7 +175,7 @@ fn watches_follow_versions_that_go_back() {
     let mut old = Watcher::open(&watches, Filter::Key("a".into()), None);
     assert!(old.watch.next().now_or_never().is_none());
     watches.replace(watches.new_feed(5));
-    assert!(matches!(old.watch.next().now_or_never(), Some(Watched::Lagged)));
+    std::assert_matches!(old.watch.next().now_or_never(), Some(Watched::Lagged));
     let mut new = Watcher::open(&watches, Filter::Key("a".into()), None);
     new.read(&watches);
     watches.feed().record(change("a", 6), Group::single(6));
@@ -200,7 +200,7 @@ fn watches_end_with_their_history() {
     watches.advance(6);
     watches.hand_out();
     for mut old in [live, unread] {
-        assert!(matches!(old.watch.next().now_or_never(), Some(Watched::Lagged)));
+        std::assert_matches!(old.watch.next().now_or_never(), Some(Watched::Lagged));
         assert_eq!(old.watch.position(), 5);
     }
     new.read(&watches);

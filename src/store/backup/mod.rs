@@ -131,16 +131,6 @@ pub(crate) enum BackupError {
     },
 }
 
-/// Lower-case hex.
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        use std::fmt::Write;
-        // Writing into a String does not fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 /// Returns true if the value's text can be written into a line as it is: it has to come back from a JSON parser unchanged.
 fn is_plain(text: &str) -> bool {
     let is_space = |byte: u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');

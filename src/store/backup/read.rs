@@ -4,11 +4,12 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, hex, is_plain};
+use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, is_plain};
 use crate::input::{self, Decoder};
 use crate::store::reserved::clients_key;
 use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version, release_order};
@@ -173,8 +174,8 @@ impl<R: BufRead> BackupReader<R> {
             let what = format!("the tail counts {} keys, there are {}", tail.count, self.count);
             return Err(self.damaged(&what));
         }
-        let sha256 = hex(&std::mem::take(&mut self.hasher).finalize());
-        let verbatim = self.verbatim.take().map(|hasher| hex(&hasher.finalize()));
+        let sha256 = HEXLOWER.encode(&std::mem::take(&mut self.hasher).finalize());
+        let verbatim = self.verbatim.take().map(|hasher| HEXLOWER.encode(&hasher.finalize()));
         if tail.sha256 != sha256 && verbatim.as_ref() != Some(&tail.sha256) {
             return Err(self.damaged(&format!("the checksum is {sha256}, the tail says {}", tail.sha256)));
         }

@@ -3,6 +3,7 @@
 use std::io::Cursor;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use proptest::prelude::*;
 
 use super::*;
@@ -36,7 +37,7 @@ fn read(bytes: &[u8]) -> Result<(Summary, Vec<Entry>), BackupError> {
 fn sealed(lines: &[&str], count: u64) -> Vec<u8> {
     use sha2::{Digest, Sha256};
     let mut bytes = lines.iter().flat_map(|line| [line.as_bytes(), b"\n"].concat()).collect::<Vec<u8>>();
-    let sha256 = hex(&Sha256::digest(&bytes));
+    let sha256 = HEXLOWER.encode(&Sha256::digest(&bytes));
     bytes.extend_from_slice(format!("{{\"count\":{count},\"sha256\":\"{sha256}\"}}\n").as_bytes());
     bytes
 }
@@ -157,14 +158,14 @@ fn what_no_backup_holds_is_refused_in_spite_of_its_checksum() {
 #[test]
 fn a_newer_format_is_called_newer() {
     let newer = "{\"backup\":2,\"whatever\":1}\n{\"x\":1}\n";
-    assert!(matches!(read(newer.as_bytes()), Err(BackupError::Newer(_))));
+    std::assert_matches!(read(newer.as_bytes()), Err(BackupError::Newer(_)));
     let head = "{\"backup\":1,\"mode\":\"raft\",\"version\":5,\"node_id\":\"n\",\"created_unix_ms\":0,\"program\":\"9.9\"}";
     let Err(error) = read(&sealed(&[head, "{\"lease\":7}"], 0)) else { panic!("refused") };
     assert!(error.to_string().contains("\"lease\"") && error.to_string().contains("9.9"), "{error}");
     let older = sealed(&[&head.replace("9.9", "0.1.0"), "{\"lease\":7}"], 0);
-    assert!(matches!(read(&older), Err(BackupError::Damaged { .. })));
-    assert!(matches!(read(b"{\"key\":1}\n"), Err(BackupError::NotABackup)));
-    assert!(matches!(read(b"\x7fELF"), Err(BackupError::NotABackup)));
+    std::assert_matches!(read(&older), Err(BackupError::Damaged { .. }));
+    std::assert_matches!(read(b"{\"key\":1}\n"), Err(BackupError::NotABackup));
+    std::assert_matches!(read(b"\x7fELF"), Err(BackupError::NotABackup));
 }
 
 /// Keeps out "no backup" for a sound one that was compressed.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::{BackupHead, Tail, check_entry, hex, is_plain};
+use super::{BackupHead, Tail, check_entry, is_plain};
 use crate::store::{Change, Entry, PointInTimeView, ViewError};
 
 /// Bytes of entries taken from the view at a time: writers wait for as long as that takes.
@@ -79,7 +80,7 @@ impl Stream {
             self.entry(entry)?;
         }
         if page.is_empty() {
-            let sha256 = hex(&self.hasher.finalize_reset());
+            let sha256 = HEXLOWER.encode(&self.hasher.finalize_reset());
             push_line(&Tail { count: self.count, sha256 }, &mut self.lines);
             self.is_done = true;
         }

@@ -103,7 +103,7 @@ fn check_records(lines: &str) {
         [TransactionOp::Change { key: ONE.key(), change: record }]
     );
     assert_eq!((store.count_listed(), store.count_leases()), (2, 2));
-    assert!(matches!(*run(&store, &[op(Verb::Lock, "old")]).errors, [(0, OpError::Unmet(_))]));
+    std::assert_matches!(*run(&store, &[op(Verb::Lock, "old")]).errors, [(0, OpError::Unmet(_))]);
     assert!(end(&store, None));
     assert_eq!(item(&store, "leader"), Some(Item { session: None, modified: 13, ..leader }));
 }
@@ -144,7 +144,7 @@ fn a_large_session_ends_in_steps_and_takes_no_lock_meanwhile() {
         let expired = Some(store.get(&ONE.key()).unwrap().version);
         assert!(!end(&store, expired));
         assert!(renew(&store).is_none());
-        assert!(matches!(*run(&store, &[op(Verb::Lock, "other")]).errors, [(0, OpError::Invalid(_))]));
+        std::assert_matches!(*run(&store, &[op(Verb::Lock, "other")]).errors, [(0, OpError::Invalid(_))]);
         assert!((0..keys.len()).any(|_| end(&store, expired)));
         let left = (behavior == Behavior::Release).then_some((None, bytes));
         for key in &keys {

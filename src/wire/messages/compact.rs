@@ -3,6 +3,8 @@
 //! A leader encodes every write for each follower, under its lock. `serde_json` would parse each value again in order to write it, and
 //! copy a large one. [`CompactWriter`] writes exactly what `serde_json` would, and a property test holds it to that.
 
+use std::fmt::NumBuffer;
+
 use bytes::Bytes;
 use serde::Serialize;
 
@@ -88,7 +90,7 @@ impl CompactWriter {
     }
 
     fn number(&mut self, number: u64) -> &mut Self {
-        self.text(itoa::Buffer::new().format(number))
+        self.text(number.format_into(&mut NumBuffer::new()))
     }
 
     fn any<T: Serialize + ?Sized>(&mut self, value: &T) -> &mut Self {

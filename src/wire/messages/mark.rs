@@ -164,7 +164,7 @@ mod tests {
         let member = Addressee::Member { node: 7, cluster: "c" };
         let of = |status, mark, body, addressee| read(status, Some(mark), body).unwrap().of(addressee);
         assert!(of(200, "7/c", b"{}", member).is_ok());
-        assert!(matches!(of(503, "7/c", REFUSED, member), Err(PeerError::Refused(_))));
+        std::assert_matches!(of(503, "7/c", REFUSED, member), Err(PeerError::Refused(_)));
         for other in ["8/c", "7/d", "7/"] {
             assert!(matches!(of(200, other, b"{}", member), Err(PeerError::NotThePeer(_))), "{other}");
             assert!(matches!(of(503, other, REFUSED, member), Err(PeerError::NotThePeer(_))), "{other}");
@@ -172,7 +172,7 @@ mod tests {
             assert!(of(200, other, b"{}", Addressee::Anyone).is_ok());
         }
         assert!(of(200, "7/", b"{}", Addressee::Node(7)).is_ok());
-        assert!(matches!(of(200, "8/", b"{}", Addressee::Node(7)), Err(PeerError::NotThePeer(_))));
-        assert!(matches!(of(503, "8/", REFUSED, Addressee::Node(7)), Err(PeerError::Refused(_))));
+        std::assert_matches!(of(200, "8/", b"{}", Addressee::Node(7)), Err(PeerError::NotThePeer(_)));
+        std::assert_matches!(of(503, "8/", REFUSED, Addressee::Node(7)), Err(PeerError::Refused(_)));
     }
 }

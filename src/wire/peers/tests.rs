@@ -234,7 +234,7 @@ async fn a_write_is_not_the_first_message_to_a_member_of_unknown_version() {
     let (heard, result) =
         tokio::join!(played, transport.post(&peer.url, PeerPath::RaftWrite, write.into(), TIME_LIMIT));
     assert!(heard.starts_with("POST /raft/hello "), "{heard}");
-    assert!(matches!(result, Err(PeerError::Refused(refusal)) if refusal.is_version_conflict()));
+    std::assert_matches!(result, Err(PeerError::Refused(refusal)) if refusal.is_version_conflict());
 }
 
 fn switching() -> Vec<u8> {
@@ -440,7 +440,7 @@ async fn a_name_that_is_gone_keeps_the_connection_to_its_node_and_gives_a_strang
         while resolver.resolve("peer.test").await.is_ok() {}
         beat().await.unwrap();
         beat().await.unwrap_err();
-        assert!(matches!(beat().await, Err(PeerError::NotSent(_))));
+        std::assert_matches!(beat().await, Err(PeerError::NotSent(_)));
         is_listed.store(true, Ordering::Relaxed);
         beat().await.unwrap();
     };
@@ -454,9 +454,6 @@ async fn a_failed_lookup_is_known_by_its_type() {
         let resolver = Resolver::new(move |_| Err(std::io::Error::new(kind, "refused")));
         let transport = HttpTransport::new(TransportSettings { resolver, ..settings() }).unwrap();
         let error = replicate(&transport, &PeerUrl::parse("peer.test:1").unwrap(), "x").await.unwrap_err();
-        assert!(
-            matches!(error, PeerError::NotSent(Cause { kind: Some(CauseKind::Unresolved), .. })),
-            "{error:?}"
-        );
+        std::assert_matches!(error, PeerError::NotSent(Cause { kind: Some(CauseKind::Unresolved), .. }));
     }
 }

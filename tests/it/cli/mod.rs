@@ -1,9 +1,5 @@
 //! The program as a person meets it: the real binary, its output, its exit codes, and the processes it leaves behind
 //! (none). Ports are always the system's choice; every wait is for a condition and has a deadline.
-#![expect(
-    clippy::unwrap_used,
-    reason = "clippy lets only functions marked as tests unwrap, not their helpers"
-)]
 
 pub(crate) mod bulk;
 pub(crate) mod cluster_input;

@@ -555,8 +555,8 @@ fn a_member_is_added_by_its_address_or_it_is_said_why_not() {
     members.nodes[1].set("PEERS", &first);
     members.nodes[2].set("PEERS", nobody);
     members.nodes[3].set("PEERS", "");
-    for node in 0..4 {
-        members.nodes[node].start();
+    for node in &mut members.nodes {
+        node.start();
     }
     until("two are a cluster", || {
         let body = members.nodes[0].get("/cluster/members")?.body;
@@ -674,9 +674,9 @@ fn a_removed_node_reports_it_and_disturbs_nobody() {
 fn blank_peers_form_a_cluster_only_once_one_bootstraps() {
     let mut members = Members::new(2, &[]);
     let both = members.nodes.iter().map(Process::url).collect::<Vec<_>>().join(",");
-    for node in 0..2 {
-        members.nodes[node].set("PEERS", &both);
-        members.nodes[node].start();
+    for node in &mut members.nodes {
+        node.set("PEERS", &both);
+        node.start();
     }
     for node in &members.nodes {
         let health = until("it says what it waits for", || {

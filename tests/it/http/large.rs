@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use data_encoding::HEXLOWER;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -21,7 +22,7 @@ fn backup_with_lease(lease: &str, ttl_ms: u64, keys: u64) -> tempfile::NamedTemp
         }
     }
     writeln!(text, "{}", json!({"key": "stays", "version": 2 * keys + 2, "value": 1})).unwrap();
-    let sha256 = format!("{:x}", Sha256::digest(&text));
+    let sha256 = HEXLOWER.encode(&Sha256::digest(&text));
     writeln!(text, "{}", json!({"count": 2 * keys + 2, "sha256": sha256})).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();

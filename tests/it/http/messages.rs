@@ -149,7 +149,7 @@ async fn connections_of_peers_do_not_delay_a_stop() {
     tokio::join!(cluster.stop(1), until_closed);
     assert!(told_at.elapsed() < Duration::from_secs(5), "it took {:?}", told_at.elapsed());
     for stream in [&mut idle, &mut half, &mut bodyless] {
-        assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)));
+        std::assert_matches!(stream.read(&mut [0]).await, Ok(0) | Err(_));
     }
     cluster.stop_all().await;
 }

@@ -525,8 +525,8 @@ fn every_answer_in_raft_mode_is_as_the_document_says() {
     members.restart(&[0, 1, 2]);
     members.wait_voters(3);
     let mut document = Document::of(members.nodes[0].addr());
-    for node in 0..3 {
-        check_any(&mut document, &members.nodes[node]);
+    for node in &members.nodes[..3] {
+        check_any(&mut document, node);
     }
     let granted = document.check(&members.nodes[0], "POST", "/lease", r#"{"ttl":"1h"}"#).1;
     let lease = json!({"lease": granted["lease"]}).to_string();

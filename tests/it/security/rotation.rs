@@ -99,7 +99,7 @@ fn a_bad_file_is_reported_and_keeps_the_old_one_and_a_dropped_ca_ends_its_connec
         })
     };
     let days = wait_problems(0)["security"]["expires_in_days"]["TLS_CERT"].as_i64();
-    assert!(matches!(days, Some(364 | 365)), "{days:?}");
+    std::assert_matches!(days, Some(364 | 365));
     let sound =
         ["node.key", "tokens"].map(|name| (secured.path(name), fs::read(secured.path(name)).unwrap()));
     fs::copy(secured.path("client.key"), secured.path("node.key")).unwrap();

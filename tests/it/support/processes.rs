@@ -713,7 +713,7 @@ impl Client {
         let unknown = |error: std::io::Error| Silence::Unknown(error.kind());
         stream.get_mut().write_all(request.as_bytes()).map_err(unknown)?;
         let (answer, is_kept) = read_answer(&mut stream).map_err(unknown)?;
-        self.stream = Some(stream).filter(|_| is_kept);
+        self.stream = is_kept.then_some(stream);
         Ok(answer)
     }
 

@@ -695,7 +695,7 @@ impl Sim {
                 // A delete of a missing key is given no version, and what is remembered of a retried transaction takes one even if it
                 // has done nothing.
                 let is_known = !is_retried && parts.iter().all(|part| part.number.is_some());
-                let versions = last.map(|version| Some(version).filter(|_| is_known));
+                let versions = last.map(|version| is_known.then_some(version));
                 ids.iter().zip(versions).for_each(|(id, version)| oracle.unknown(*id, version));
             }
             Some(Err(WriteFailure::Refused(_) | WriteFailure::StoreFull(_) | WriteFailure::Invalid(_))) => {

@@ -237,5 +237,5 @@ pub(super) fn run(command: &mut Command) -> Result<(Duration, String), String> {
     if !output.status.success() {
         return Err(format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     }
-    Ok((time, String::from_utf8_lossy(&output.stdout).into_owned()))
+    Ok((time, String::from_utf8_lossy_owned(output.stdout)))
 }

@@ -11,6 +11,9 @@ use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme,
 };
+// With a provider's feature, cargo would report it as unused.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+use rustls_graviola as _;
 
 /// The provider of the crate's features, or else the program's. It is passed explicitly, so that the program keeps its own default.
 fn provider() -> Result<&'static Arc<CryptoProvider>, Error> {

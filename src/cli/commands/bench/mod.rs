@@ -9,7 +9,6 @@ mod running;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
@@ -217,7 +216,7 @@ async fn find(
 }
 
 /// Shows how far a run has come, until it is dropped.
-async fn show_progress(bar: &ProgressBar, progress: &BenchProgress) -> Infallible {
+async fn show_progress(bar: &ProgressBar, progress: &BenchProgress) -> ! {
     if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent:>3} %  {msg:28}") {
         bar.set_style(style);
     }

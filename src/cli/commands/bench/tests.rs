@@ -162,7 +162,7 @@ async fn the_leader_tells_its_followers_if_nobody_else_does() {
             assert_eq!(report.settings.followers.len(), 2);
             args.quorums = vec![3];
             let outcome = measure_all(&args, &args.check().unwrap(), None, &mut None).await;
-            assert!(matches!(outcome, Err(CliError::Usage(_))), "{outcome:?}");
+            std::assert_matches!(outcome, Err(CliError::Usage(_)));
         },
     )
     .await;
@@ -206,7 +206,7 @@ async fn a_follower_that_stays_behind_fails_the_run() {
             let behind = &fake.urls[2];
             let expected = format!("the leader is at version 65; after 50ms {behind} is at version 0");
             assert!(failure.ends_with(&expected), "{failure}");
-            assert!(matches!(report.quorums[0].convergence, Convergence::NotReached { .. }));
+            std::assert_matches!(report.quorums[0].convergence, Convergence::NotReached { .. });
         },
     )
     .await;

@@ -1,6 +1,5 @@
 //! Consul's own headers. Programs such as nginx-upsync, and scripts, know them only in Consul's spelling.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{LazyLock, OnceLock};
 
@@ -26,7 +25,7 @@ static SPELLING: LazyLock<Extensions> = LazyLock::new(|| {
     let parsed = OnceLock::new();
     let keep = service_fn(|request: Request<_>| {
         parsed.get_or_init(|| request.extensions().clone());
-        pending::<Result<Response, Infallible>>()
+        pending::<Result<Response, !>>()
     });
 
     let stream = TokioIo::new(tokio::io::join(SPELLED, Vec::new()));

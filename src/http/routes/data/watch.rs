@@ -12,7 +12,6 @@
 pub(crate) mod event_source;
 mod visible;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -404,7 +403,7 @@ fn slow_answer(api: Arc<Api>, watch: Watch, ends: Instant) -> Response {
         }
     });
     let parts = stream::iter([Bytes::from_static(SIGN_OF_LIFE)]).chain(rest);
-    json(Body::from_stream(parts.map(Ok::<_, Infallible>)))
+    json(Body::from_stream(parts.map(Ok::<_, !>)))
 }
 
 async fn page_text(api: &Api, watch: &mut Watch, changes: &[Recorded]) -> Bytes {

@@ -27,7 +27,7 @@ impl Shared {
     pub(crate) async fn probe_writes(self: Arc<Self>, writes_per_s: u32) {
         let mut ticks = interval(Duration::from_secs(1) / writes_per_s);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             ticks.tick().await;
             let write = Operation {
                 key: format!("{PROBE_PREFIX}{}", number % PROBE_KEYS).into(),

@@ -313,7 +313,7 @@ async fn whoever_watches_a_deposed_leader_is_sent_away() {
     let mut watch = shared.watches.enter().unwrap().open(Filter::Prefix("".into()), None).unwrap();
     shared.deposed(Epoch { number: 2_000, leader: Incarnation(2) });
     let told = timeout(Duration::from_secs(1), watch.next()).await;
-    assert!(matches!(told, Ok(Watched::Lagged)));
+    std::assert_matches!(told, Ok(Watched::Lagged));
     tasks.cancel();
 }
 
@@ -461,7 +461,7 @@ async fn plain_writes_wait_for_an_idempotent_one_and_not_for_each_other() {
     let retry = RetryKey::new("first", &[], Ttl::parse("10m").unwrap(), 10);
     let transaction = crate::store::Transaction::write_once("a".into(), put("a", Some("1")).change, retry);
     let request = crate::replication::outcome::Request::new(transaction);
-    assert!(matches!(shared.submit(request, Durability::Memory).await, Err(WriteFailure::Unknown { .. })));
+    std::assert_matches!(shared.submit(request, Durability::Memory).await, Err(WriteFailure::Unknown { .. }));
     let overwrite = |key| {
         store(&shared, put(key, Some("2")));
         newest_dependencies(&shared)

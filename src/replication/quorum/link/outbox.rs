@@ -448,8 +448,8 @@ mod tests {
         assert!(floor > 2, "entries were dropped");
         let mut next =
             |held_through| Outbox::new(BATCH_BYTES).next(&complete(held_through), &backlog, &mut delays, now);
-        assert!(matches!(next(floor - 2), Next::NeedsSnapshot));
-        assert!(matches!(next(floor - 1), Next::Send(_)));
+        std::assert_matches!(next(floor - 2), Next::NeedsSnapshot);
+        std::assert_matches!(next(floor - 1), Next::Send(_));
     }
 
     #[test]
@@ -463,8 +463,8 @@ mod tests {
         };
         assert!(matches!(next(1, &mut backlog), Next::Send(_)), "a lone write does not wait");
         assert!(matches!(next(2, &mut backlog), Next::Send(_)), "nor does what follows a lone write");
-        assert!(matches!(next(1, &mut backlog), Next::Coalesce));
-        assert!(matches!(next(0, &mut backlog), Next::Send(_)));
+        std::assert_matches!(next(1, &mut backlog), Next::Coalesce);
+        std::assert_matches!(next(0, &mut backlog), Next::Send(_));
         assert!(matches!(next(1, &mut backlog), Next::Send(_)), "the last batch had one entry");
     }
 }

@@ -89,7 +89,7 @@ async fn earlier_lists_are_honoured_until_this_epoch_serves() {
         requirements, expected,
         "a commit quorum and max(old W, new W) of each old list, W of its own"
     );
-    assert!(matches!(core.phase, Phase::Recovering));
+    std::assert_matches!(core.phase, Phase::Recovering);
 }
 
 /// A leader with a long way to its followers never started: connecting takes a round trip as well, and began anew with each try.

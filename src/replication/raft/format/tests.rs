@@ -65,7 +65,7 @@ fn appends_keep_their_json() {
         (request.vote, request.prev_log_id, request.leader_commit),
         (Vote::new_committed(3, 7), log_id(), None)
     );
-    assert!(matches!(&request.entries[2].payload, EntryPayload::Membership(read) if *read == membership()));
+    std::assert_matches!(&request.entries[2].payload, EntryPayload::Membership(read) if *read == membership());
 
     let (prev, last) = (LogId::new_term_index(3, 10), Some(LogId::new_term_index(3, 30)));
     let response = pinned::<AppendEntriesResponse, AppendEntriesResponse>;
@@ -147,5 +147,5 @@ fn a_stored_membership_keeps_its_json() {
     let row = format!(r#"[{{"op":"membership","membership":{MEMBERSHIP}}}]"#);
     assert_eq!(command_text(&EntryPayload::Membership(membership())).get(), row);
     let read = parse_command(RawValue::from_string(row).unwrap().into()).unwrap();
-    assert!(matches!(read, EntryPayload::Membership(read) if read == membership()));
+    std::assert_matches!(read, EntryPayload::Membership(read) if read == membership());
 }

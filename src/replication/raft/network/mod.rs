@@ -595,7 +595,7 @@ mod tests {
                 leader_commit: None,
             };
             let sent = link.append_entries(rpc.into(), RPCOption::new(Duration::from_millis(50))).await;
-            assert!(matches!(sent, Err(RPCError::Unreachable(_))), "{sent:?}");
+            std::assert_matches!(sent, Err(RPCError::Unreachable(_)));
         }
         assert_eq!(*successor.entries_received.lock(), 1);
     }

@@ -555,7 +555,7 @@ mod tests {
             assert_ne!(cluster_id, OLD);
             check_recovered(&folder, &cluster_id).await;
             let again = recover(folder.path(), Some(OLD)).await.unwrap();
-            assert!(matches!(again, RecoveryOutcome::AlreadyRecovered { .. }), "{again:?}");
+            std::assert_matches!(again, RecoveryOutcome::AlreadyRecovered { .. });
             check_recovered(&folder, &cluster_id).await;
         }
     }
@@ -571,10 +571,7 @@ mod tests {
         drop(database);
         for accepted in [None, Some(OLD)] {
             let refused = recover(folder.path(), accepted).await;
-            assert!(
-                matches!(&refused, Err(RecoverError::Refused(why)) if why.contains("snapshot is missing")),
-                "{refused:?}"
-            );
+            std::assert_matches!(&refused, Err(RecoverError::Refused(why)) if why.contains("snapshot is missing"));
         }
         let (database, identity, _) = opened(&folder);
         assert_eq!((identity.cluster_id.as_deref(), identity.unfinished), (Some(OLD), None));
@@ -590,9 +587,9 @@ mod tests {
         assert_eq!(survivor.last, LogPosition { term: 3, index: 9 });
         for wrong in ["", "00000000000000ab"] {
             let refused = recover(folder.path(), Some(wrong)).await;
-            assert!(matches!(refused, Err(RecoverError::Refused(_))), "{refused:?}");
+            std::assert_matches!(refused, Err(RecoverError::Refused(_)));
         }
-        assert!(matches!(recover(&folder.path().join("x"), None).await, Err(RecoverError::NoData(_))));
+        std::assert_matches!(recover(&folder.path().join("x"), None).await, Err(RecoverError::NoData(_)));
         let (database, identity, facts) = opened(&folder);
         assert!(matches!(
             recover(folder.path(), Some(OLD)).await,

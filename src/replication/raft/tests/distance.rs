@@ -66,7 +66,7 @@ async fn responses_to_earlier_messages_confirm_no_read() {
     };
     let (early, written, late) = tokio::join!(read(&play), play.raft.write(put("k", "2")), late);
     assert!(early.is_ok() && written.is_ok());
-    assert!(matches!(late, Err(ReadError::Unavailable(_))), "{late:?}");
+    std::assert_matches!(late, Err(ReadError::Unavailable(_)));
 }
 
 /// The commit of one write falls due while the next is in flight, whose acknowledgement would cover an append without entries.
@@ -86,7 +86,7 @@ async fn the_lease_counts_from_the_departure_of_an_acknowledged_append() {
     let (first, (second, silent_since)) = tokio::join!(play.raft.write(put("k", "2")), second);
     assert!(first.is_ok() && second.is_ok());
     tokio::time::sleep_until(silent_since + LEASE * 9 / 10).await;
-    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
+    std::assert_matches!(lease_read(&play).await, Err(ReadError::Unavailable(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -206,13 +206,13 @@ async fn a_leader_without_a_majority_acknowledges_nothing() {
     let before = play.applied();
     play.peers(|_| None);
     let unknown = play.raft.write(put("k", "2")).await.unwrap_err();
-    assert!(matches!(unknown, WriteFailure::Undecided { .. }), "{unknown:?}");
+    std::assert_matches!(unknown, WriteFailure::Undecided { .. });
     // By now it knows that it reaches nobody, and takes nothing any more.
     let refused = play.raft.write(put("k", "3")).await.unwrap_err();
-    assert!(matches!(&refused, WriteFailure::Refused(why) if why.reason == Reason::NoQuorum), "{refused:?}");
+    std::assert_matches!(&refused, WriteFailure::Refused(why) if why.reason == Reason::NoQuorum);
     let options = ReadOptions { is_linearizable: true, ..ReadOptions::default() };
     let read = play.raft.read("k", options).await.unwrap_err();
-    assert!(matches!(&read, ReadError::Unavailable(why) if why.reason == Reason::NoQuorum), "{read:?}");
+    std::assert_matches!(&read, ReadError::Unavailable(why) if why.reason == Reason::NoQuorum);
     assert_eq!(play.raft.ready().unwrap_err().reason, Reason::NoQuorum);
     assert_eq!((play.applied(), play.value("k").as_deref()), (before, Some("1")));
 }

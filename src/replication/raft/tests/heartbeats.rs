@@ -273,7 +273,7 @@ async fn heartbeats_are_answered_while_the_disk_is_busy() {
     // Whose log is shorter than its leader believes says so; who follows another one as well.
     assert_eq!(play.beat((2, 1), Some((1, 9))).await, Conflict);
     assert_eq!(play.heartbeat(3, 5).await, Success);
-    assert!(matches!(play.beat((2, 1), Some((1, 1))).await, HigherVote(_)));
+    std::assert_matches!(play.beat((2, 1), Some((1, 1))).await, HigherVote(_));
 }
 
 #[tokio::test(start_paused = true)]

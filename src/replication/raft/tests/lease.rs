@@ -47,7 +47,7 @@ async fn a_lease_read_asks_nobody_and_ends_before_the_promise_of_the_voters() {
     play.peers(|_| None);
     assert_eq!(lease_read(&play).await.unwrap(), Duration::ZERO);
     tokio::time::sleep_until(last_sent + LEASE * 95 / 100).await;
-    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
+    std::assert_matches!(lease_read(&play).await, Err(ReadError::Unavailable(_)));
 }
 
 /// Shows R56.
@@ -57,7 +57,7 @@ async fn a_voter_that_declines_the_lease_makes_the_leader_ask_a_majority() {
         leading_with(|message| if message.to == 2 { leasing(message) } else { obedient(message) }).await;
     assert!(lease_read(&play).await.unwrap() >= WAY);
     play.peers(|_| None);
-    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
+    std::assert_matches!(lease_read(&play).await, Err(ReadError::Unavailable(_)));
 }
 
 async fn beat(play: &Play, lease: Option<Duration>) -> Result<HeartbeatReply, Refusal> {
@@ -150,7 +150,7 @@ async fn a_lease_needs_recent_replies_that_honour_it() {
     }
     play.peers(|_| None);
     sleep(TICK).await;
-    assert!(matches!(lease_read(&play).await, Err(ReadError::Unavailable(_))));
+    std::assert_matches!(lease_read(&play).await, Err(ReadError::Unavailable(_)));
 }
 
 /// Shows R56.

@@ -25,10 +25,7 @@ async fn a_leader_with_a_hanging_disk_transfers_leadership() {
         }
         assert!(taken * VALUE_BYTES < 10 * UNSYNCED_MAX, "nothing limits what waits for the disk");
     };
-    assert!(
-        matches!(&refused, WriteFailure::Refused(why) if why.reason == Reason::Overloaded),
-        "{refused:?}"
-    );
+    std::assert_matches!(&refused, WriteFailure::Refused(why) if why.reason == Reason::Overloaded);
     assert!(taken * VALUE_BYTES > UNSYNCED_MAX / 2, "only {taken} were taken");
     assert!(play.unsynced_bytes() < UNSYNCED_MAX + 2 * VALUE_BYTES, "{}", play.unsynced_bytes());
     assert_eq!(play.raft.ready().unwrap_err().reason, Reason::Overloaded);

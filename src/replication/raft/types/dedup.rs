@@ -237,7 +237,7 @@ mod tests {
         if !version.is_multiple_of(7) {
             return Outcome::Done(version);
         }
-        let value = Some(Value::from_json_text("[1, 2]")).filter(|_| version.is_multiple_of(2));
+        let value = version.is_multiple_of(2).then(|| Value::from_json_text("[1, 2]"));
         let results = vec![TransactionResult { version, value }; (version % 3) as usize];
         Outcome::Transaction(
             TransactionOutcome { succeeded: version.is_multiple_of(4), version, results, is_replayed: false }

@@ -5,7 +5,6 @@
 //! [`WatchChannel`] wakes them in the order in which they began to wait. So a cluster on tokio's paused clock repeats
 //! the same run from the same seed.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,17 +85,17 @@ impl AsyncRuntime for Runtime {
 pub struct ThreadRng;
 
 impl TryRng for ThreadRng {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(fastrand::u32(..))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(fastrand::u64(..))
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         fastrand::fill(bytes);
         Ok(())
     }

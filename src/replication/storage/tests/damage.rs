@@ -89,7 +89,7 @@ async fn a_lost_change_of_the_node_state_is_noticed() {
     *wal.last_mut().unwrap() ^= 1;
     fs::write(path, wal).unwrap();
     let before = files(killed.path());
-    assert!(matches!(error_of(killed.path()), OpenError::Behind { .. }));
+    std::assert_matches!(error_of(killed.path()), OpenError::Behind { .. });
     assert!(before == files(killed.path()), "a file has changed");
 }
 

@@ -120,7 +120,7 @@ async fn write(leader: &Quorum, key: &str) -> Option<Version> {
 }
 
 async fn keep_writing(leader: &Mutex<Quorum>, acknowledged: &mut BTreeMap<String, Version>) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let key = format!("k{number}");
         let leader = leader.lock().clone();
         if let Some(version) = write(&leader, &key).await {

@@ -3,8 +3,6 @@
 //! A browser's `EventSource` reconnects after a stream that ends, but closes for good after any status other than 200. So in place of a 503 it gets a stream
 //! with the error as its only event. Other clients retry by themselves, and keep the 503.
 
-use std::convert::Infallible;
-
 use axum::body::{Body, Bytes};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -24,7 +22,7 @@ pub(in crate::http) const STREAM_PATHS: [&str; 2] = ["/watch", "/api/events"];
 /// A response of these events, each item a whole number of them. They are encoded already, which axum's `Sse` has no way to take: all
 /// watches of a change share one copy of its text, so a large value is not in memory once for each slow reader.
 pub(in crate::http) fn response(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
-    let mut response = typed(Body::from_stream(events.map(Ok::<_, Infallible>)), EVENT_STREAM);
+    let mut response = typed(Body::from_stream(events.map(Ok::<_, !>)), EVENT_STREAM);
     // nginx would hold the events back until its buffer is full.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     response

@@ -46,7 +46,7 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
     assert_eq!(unknown, Err(WriteFailure::Unknown { version: 1, acks: 1, quorum: 2 }));
     let create = || write(Operation { if_version: Some(0), ..put("a", Some("2")) });
     let (unsettled, ()) = tokio::join!(create(), held_and_synced_by(&[]));
-    assert!(matches!(unsettled, Err(WriteFailure::Refused(why)) if why.reason == Reason::Unsettled));
+    std::assert_matches!(unsettled, Err(WriteFailure::Refused(why)) if why.reason == Reason::Unsettled);
     let (mismatch, ()) = tokio::join!(create(), held_and_synced_by(&[0]));
     assert_eq!(mismatch, Err(WriteFailure::VersionMismatch { version: 1 }));
     let (written, ()) = tokio::join!(write(put("b", Some("1"))), held_and_synced_by(&[0, 2]));

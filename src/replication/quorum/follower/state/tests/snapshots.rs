@@ -127,9 +127,7 @@ fn run(seed: u64, installed: &mut [u64; 4], added: &mut u64, refused: &mut u64) 
         let snapshot = &snapshots[number as usize - 1];
         assert!(result.is_ok() && matches!(message, SnapshotPart::End { .. }) && number == newest);
         let SnapshotPart::End { count, checksum, .. } = end(&snapshot.pages) else { unreachable!() };
-        assert!(
-            matches!(message, SnapshotPart::End { count: c, checksum: s, .. } if (c, s) == (count, checksum))
-        );
+        std::assert_matches!(message, SnapshotPart::End { count: c, checksum: s, .. } if (c, s) == (count, checksum));
         assert_eq!(arrived.pages.len(), snapshot.pages.len(), "not all pages had come");
         let mut beneath = Vec::new();
         if let Some(onto) = snapshot.onto {
