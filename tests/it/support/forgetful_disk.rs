@@ -132,7 +132,8 @@ impl ForgetfulDisk {
         for change in changes.iter().rev() {
             let Note::Content { offset, size, was, .. } = change else { continue };
             synced.resize(*size as usize, 0);
-            synced[*offset as usize..][..was.len()].copy_from_slice(was);
+            // A write may begin beyond the end: SQLite writes a frame's page before its header.
+            synced[*offset.min(size) as usize..][..was.len()].copy_from_slice(was);
         }
         if let Some(rng) = rng {
             if rng.bool() {
