@@ -2,8 +2,7 @@
 //! waiting client stops sending, which `hyper` does not look for once it allows half-closed connections.
 
 use std::io;
-use std::mem::DropGuard;
-use std::mem::MaybeUninit;
+use std::mem::{DropGuard, MaybeUninit};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -50,11 +50,10 @@ impl FrameWriter {
 
     /// Appends a record.
     pub(crate) fn write(&mut self, kind: &str, text: impl AsRef<[u8]>) -> io::Result<()> {
-        let (text, mut length) = (text.as_ref(), NumBuffer::new());
+        let (text, mut digits) = (text.as_ref(), NumBuffer::new());
+        let length = text.len().format_into(&mut digits);
         self.unsynced_bytes += text.len();
-        for part in
-            [kind.as_bytes(), b" ", text.len().format_into(&mut length).as_bytes(), b"\n", text, b"\n"]
-        {
+        for part in [kind.as_bytes(), b" ", length.as_bytes(), b"\n", text, b"\n"] {
             self.file.write_all(part)?;
             self.checksum.add_bytes(part);
         }

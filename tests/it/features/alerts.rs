@@ -62,6 +62,9 @@ async fn both_formats_have_the_same_series_and_each_its_own_types() {
         let samples = text.lines().filter(|line| !line.starts_with('#'));
         samples.map(|line| line.split(['{', ' ']).next().unwrap().to_owned()).collect()
     };
+    let bounds = |text: &str| -> BTreeSet<String> {
+        text.split("le=\"").skip(1).map(|rest| rest.split('"').next().unwrap().to_owned()).collect()
+    };
     let open = scrape("application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5").await;
     assert!(open.head.contains("content-type: application/openmetrics-text"), "{}", open.head);
     assert!(open.body.contains("# TYPE quorate_build info\n") && open.body.ends_with("# EOF\n"));
@@ -72,6 +75,8 @@ async fn both_formats_have_the_same_series_and_each_its_own_types() {
         let later = scrape("application/openmetrics-text").await;
         assert_eq!(&names(&open.body) - &names(&plain.body), BTreeSet::new());
         assert_eq!(&names(&plain.body) - &names(&later.body), BTreeSet::new());
+        assert!(bounds(&plain.body).contains("0.000032"), "{}", plain.body);
+        assert_eq!(&bounds(&plain.body) - &bounds(&later.body), BTreeSet::new());
         for name in names(&plain.body) {
             let family = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
             let (family, kind) = match family {

@@ -15,6 +15,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use prometheus_client::collector::Collector;
+use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::Histogram;
@@ -80,8 +81,8 @@ pub(crate) async fn metrics(State(api): State<Arc<Api>>, headers: HeaderMap) -> 
     // A leader adds what it predicts. That takes milliseconds, and not on this thread.
     let prediction = predict::for_page(&api).await;
     let storage = read_storage(&api).await;
-    let metrics = collect(&api, prediction.map(PredictionResponse::into_content), storage);
-    format::negotiate(&headers, &metrics).map_err(|error| ApiError::new(Code::Internal, error.to_string()))
+    let text = render(&api, prediction.map(PredictionResponse::into_content), storage);
+    Ok(format::negotiate(&headers, text?))
 }
 
 /// Asks the system about the data folder. A disk may hang: then its metrics are left out, and one thread at most waits for it.
@@ -101,7 +102,11 @@ async fn read_storage(api: &Arc<Api>) -> Option<StorageStatus> {
     timeout(STORAGE_TIMEOUT, read).await.ok()?
 }
 
-fn collect(api: &Api, prediction: Option<Outlook>, storage_status: Option<StorageStatus>) -> Registry {
+fn render(
+    api: &Api,
+    prediction: Option<Outlook>,
+    storage_status: Option<StorageStatus>,
+) -> Result<String, ApiError> {
     let status = api.replication.status();
     let mut families = requests(&api.traffic);
     // Alerts count the followers that are up against the write quorum.
@@ -138,7 +143,9 @@ fn collect(api: &Api, prediction: Option<Outlook>, storage_status: Option<Storag
     ));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Families(families)));
-    registry
+    let mut text = String::with_capacity(16 << 10);
+    encode(&mut text, &registry).map_err(|error| ApiError::new(Code::Internal, error.to_string()))?;
+    Ok(text)
 }
 
 impl Collector for Families {

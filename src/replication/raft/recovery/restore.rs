@@ -571,7 +571,10 @@ mod tests {
         drop(database);
         for accepted in [None, Some(OLD)] {
             let refused = recover(folder.path(), accepted).await;
-            std::assert_matches!(&refused, Err(RecoverError::Refused(why)) if why.contains("snapshot is missing"));
+            std::assert_matches!(
+                &refused,
+                Err(RecoverError::Refused(why)) if why.contains("snapshot is missing")
+            );
         }
         let (database, identity, _) = opened(&folder);
         assert_eq!((identity.cluster_id.as_deref(), identity.unfinished), (Some(OLD), None));

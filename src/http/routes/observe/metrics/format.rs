@@ -1,32 +1,23 @@
-//! The two text formats of `/metrics`. They have the same samples.
+//! The two text formats of `/metrics`. They have the same samples, and differ only in `# HELP` and `# TYPE`.
 //!
 //! No text is valid in both, so the client chooses. Tools that send no preference, like `curl … | promtool check metrics`, read
 //! Prometheus's own format.
-
-use std::fmt;
 
 use axum::body::Body;
 use axum::http::header::{ACCEPT, VARY};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
-use prometheus_client::encoding::{prometheus_text, text};
-use prometheus_client::registry::Registry;
 
 use crate::http::codec::response::typed;
 
-/// The metrics in the format that the request accepts.
-pub(super) fn negotiate(request: &HeaderMap, metrics: &Registry) -> Result<Response, fmt::Error> {
-    let mut body = String::with_capacity(16 << 10);
-    let content_type = if accepts_open_metrics(request) {
-        text::encode(&mut body, metrics)?;
-        "application/openmetrics-text; version=1.0.0; charset=utf-8"
-    } else {
-        prometheus_text::encode(&mut body, metrics)?;
-        prometheus_text::CONTENT_TYPE
+/// The metrics, given as OpenMetrics, in the format that the request accepts.
+pub(super) fn negotiate(request: &HeaderMap, open_metrics: String) -> Response {
+    let mut response = match accepts_open_metrics(request) {
+        true => typed(Body::from(open_metrics), "application/openmetrics-text; version=1.0.0; charset=utf-8"),
+        false => typed(Body::from(to_prometheus(&open_metrics)), "text/plain; version=0.0.4; charset=utf-8"),
     };
-    let mut response = typed(Body::from(body), content_type);
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
-    Ok(response)
+    response
 }
 
 fn accepts_open_metrics(request: &HeaderMap) -> bool {
@@ -36,4 +27,29 @@ fn accepts_open_metrics(request: &HeaderMap) -> bool {
         parts.next().is_some_and(|name| name.eq_ignore_ascii_case("application/openmetrics-text"))
             && !parts.any(|part| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0)))
     })
+}
+
+/// In Prometheus's format a suffix is part of the family's name, and there is no type `info`. `# EOF` is a comment there.
+///
+/// The library's encoder for this format spells bounds differently, `le="1"` for `le="1.0"`, which makes other series of them.
+fn to_prometheus(open_metrics: &str) -> String {
+    let mut text = String::with_capacity(open_metrics.len() + 1024);
+    // A family's help comes before its type.
+    let mut help = "";
+    for line in open_metrics.lines() {
+        let descriptor = |keyword| line.strip_prefix(keyword).and_then(|rest: &str| rest.split_once(' '));
+        if let Some((_, words)) = descriptor("# HELP ") {
+            help = words;
+        } else if let Some((name, kind)) = descriptor("# TYPE ") {
+            let (suffix, kind) = match kind {
+                "counter" => ("_total", kind),
+                "info" => ("_info", "gauge"),
+                _ => ("", kind),
+            };
+            text.extend(["# HELP ", name, suffix, " ", help, "\n# TYPE ", name, suffix, " ", kind, "\n"]);
+        } else {
+            text.extend([line, "\n"]);
+        }
+    }
+    text
 }
