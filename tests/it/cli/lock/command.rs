@@ -107,6 +107,16 @@ fn signals_reach_the_command_however_the_tests_were_started() {
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
 }
 
+/// Keeps out an allocator that turns huge pages off for the process, which its children inherit.
+#[test]
+fn the_command_keeps_its_huge_pages() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let own = status.lines().find(|line| line.starts_with("THP_enabled")).unwrap();
+    let script = format!("grep -qx '{own}' /proc/self/status");
+    assert_eq!(end(start(&cluster.nodes[0].url(), &["--ttl", "1h"], &script)).0, 0);
+}
+
 /// Keeps out a zombie for each orphan of a long-running command.
 #[test]
 fn orphans_are_reaped_and_a_daemon_may_stay() {
