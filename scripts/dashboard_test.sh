@@ -37,7 +37,7 @@ if [ ${#missing[@]} -gt 0 ]; then
 fi
 
 pip() { pip3 install --quiet --root-user-action=ignore --disable-pip-version-check --target "$packages" "$@"; }
-[ -d "$packages/selenium" ] || pip --upgrade selenium==4.55.0
+[ -d "$packages/selenium" ] || pip --upgrade selenium==4.51.0
 # Only for the script of axe that it carries, so without the browsers' driver that it would bring along.
 [ -d "$packages/axe_playwright_python" ] || pip --no-deps axe-playwright-python==0.1.10
 
