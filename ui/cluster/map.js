@@ -28,7 +28,7 @@ function stateOf(node) {
 /** @type {(node: ClusterNode) => HTMLElement} */
 function makeNode(node) {
   const name = nodeName(node);
-  const parts = [el("span", { class: "disc" }, nodeIcon(name), el("i")), el("b", {}, name), el("small")];
+  const parts = [el("span", { class: "disc" }, nodeIcon(name), el("i")), " ", el("b", {}, name), " ", el("small")];
   const button = paint(el("button", { class: "map-node" }, ...parts), name);
   button.onclick = () => toggleIsolation(latest.status.nodes.find((each) => nodeName(each) === name));
   return button;
@@ -42,10 +42,11 @@ function fillNode(button, node) {
   const role = claimed === "leader" && ownStatus(node)?.term < latest.status.term ? "old leader" : claimed;
   const { x, y } = positionOnMap(node);
   button.disabled = areFaultsOff();
-  const title = button.disabled ? nodeName(node) : `${isIsolated(node) ? "Repair" : "Isolate"} ${nodeName(node)}`;
+  const action = button.disabled ? "" : isIsolated(node) ? "Repair " : "Isolate ";
   Object.assign(button.style, { left: `${x}%`, top: `${y}%` });
-  set(button, { "data-state": state, "data-role": role, title });
-  set(button, { "aria-label": `${title}: ${[role, words].filter(Boolean).join(", ")}` });
+  set(button, { "data-state": state, "data-role": role, title: action + nodeName(node) });
+  // Voice control finds a button by its visible words, so the label has them in their order.
+  set(button, { "aria-label": action + [role, nodeName(node), words].filter(Boolean).join(" ") });
   say(button.querySelector("i"), role === "follower" ? "" : role);
   say(button.lastChild, words);
 }
