@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::numbers::{round, short_difference, short_millis, significant, thousands};
 use super::picture::Picture;
@@ -28,7 +28,7 @@ const WHY_EQUAL: &str = "Messages overtake each other, but the replicas end up e
 pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
     let figure = |name: &str| {
         let picture = pictures.iter().find(|(picture, _)| picture.name == name);
-        picture.map_or_else(Markup::default, figure)
+        picture.map_or_else(Html::default, figure)
     };
     let rows = &report.quorums;
     let markup = html! {
@@ -38,7 +38,7 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { "quorate bench, " (report.began) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { "What each write quorum costs" }
@@ -101,21 +101,21 @@ pub(super) fn page(report: &Report, pictures: &[(Picture, String)]) -> String {
     markup.into_string()
 }
 
-fn figure((picture, svg): &(Picture, String)) -> Markup {
+fn figure((picture, svg): &(Picture, String)) -> Html {
     html! {
         figure {
-            (PreEscaped(svg))
+            (Html::from_already_escaped(svg.clone()))
             figcaption { (picture.caption) " " a href={ (picture.name) ".svg" } { (picture.name) ".svg" } }
         }
     }
 }
 
-fn folded(title: &str, content: &Markup) -> Markup {
+fn folded(title: &str, content: &Html) -> Html {
     html! { details { summary { (title) } (content) } }
 }
 
 /// Whether the followers have ended up with the leader's data. Only a run that came to its end can pass.
-fn verdict(report: &Report) -> Markup {
+fn verdict(report: &Report) -> Html {
     let rows = [&report.quorums[..], &report.disk_quorums].concat();
     let differs = rows.iter().any(|row| matches!(row.convergence, Convergence::Different { .. }));
     let (state, headline, detail) = match (&report.failure, equality(&rows, report)) {
@@ -168,7 +168,7 @@ fn ends(rows: &[QuorumFigures], figure_us: fn(LatencySummary) -> f64) -> Option<
 }
 
 /// A table of the quorums, and a second one if they were also measured with `durability=disk`.
-fn by_durability(report: &Report, table: fn(&[QuorumFigures]) -> Markup) -> Markup {
+fn by_durability(report: &Report, table: fn(&[QuorumFigures]) -> Html) -> Html {
     html! {
         (table(&report.quorums))
         @if !report.disk_quorums.is_empty() {
@@ -178,7 +178,7 @@ fn by_durability(report: &Report, table: fn(&[QuorumFigures]) -> Markup) -> Mark
     }
 }
 
-fn means(rows: &[QuorumFigures]) -> Markup {
+fn means(rows: &[QuorumFigures]) -> Html {
     table(&["mean, ms", "ideal mean, ms", "writes/s"], rows, |row| {
         vec![
             short_millis(row.latency.map(|latency| latency.mean_us)),
@@ -188,7 +188,7 @@ fn means(rows: &[QuorumFigures]) -> Markup {
     })
 }
 
-fn percentiles(rows: &[QuorumFigures]) -> Markup {
+fn percentiles(rows: &[QuorumFigures]) -> Html {
     table(&["p50, ms", "ideal p50, ms", "p95, ms", "p99, ms"], rows, |row| {
         vec![
             short_millis(row.latency.map(|latency| latency.p50_us)),
@@ -200,7 +200,7 @@ fn percentiles(rows: &[QuorumFigures]) -> Markup {
 }
 
 /// A table with a line for each quorum.
-fn table(head: &[&str], rows: &[QuorumFigures], cells: impl Fn(&QuorumFigures) -> Vec<String>) -> Markup {
+fn table(head: &[&str], rows: &[QuorumFigures], cells: impl Fn(&QuorumFigures) -> Vec<String>) -> Html {
     html! {
         div.wide {
             table {
@@ -213,7 +213,7 @@ fn table(head: &[&str], rows: &[QuorumFigures], cells: impl Fn(&QuorumFigures) -
     }
 }
 
-fn latency(rows: &[QuorumFigures]) -> Markup {
+fn latency(rows: &[QuorumFigures]) -> Html {
     let head = [
         "writes",
         "mean, ms",
@@ -243,7 +243,7 @@ fn latency(rows: &[QuorumFigures]) -> Markup {
     })
 }
 
-fn throughput(rows: &[QuorumFigures]) -> Markup {
+fn throughput(rows: &[QuorumFigures]) -> Html {
     let head = ["writes/s", "errors", "seconds", "load: CPU µs a write", "nodes: CPU µs a write"];
     table(&head, rows, |row| {
         let micros = |us: Option<f64>| us.map_or("-".into(), significant);
@@ -257,7 +257,7 @@ fn throughput(rows: &[QuorumFigures]) -> Markup {
     })
 }
 
-fn open_loop(rows: &[QuorumFigures]) -> Markup {
+fn open_loop(rows: &[QuorumFigures]) -> Html {
     let head =
         ["requested, writes/s", "begun, writes/s", "late on average, ms", "late at most, ms", "not begun"];
     table(&head, rows, |row| match &row.open_loop {
@@ -272,7 +272,7 @@ fn open_loop(rows: &[QuorumFigures]) -> Markup {
     })
 }
 
-fn delay(rows: &[QuorumFigures]) -> Markup {
+fn delay(rows: &[QuorumFigures]) -> Html {
     let head = [
         "messages",
         "drawn, mean, ms",
@@ -294,7 +294,7 @@ fn delay(rows: &[QuorumFigures]) -> Markup {
     })
 }
 
-fn convergence(rows: &[QuorumFigures]) -> Markup {
+fn convergence(rows: &[QuorumFigures]) -> Html {
     let describe = |convergence: &Convergence| match convergence {
         Convergence::Equal { keys, version, waited_ms } => format!(
             "yes: {} keys, values and versions, up to version {}; waited {} ms",
@@ -307,7 +307,7 @@ fn convergence(rows: &[QuorumFigures]) -> Markup {
     sentences("after quorum", rows.iter().map(|row| (row.quorum, describe(&row.convergence))).collect())
 }
 
-fn errors(rows: &[QuorumFigures]) -> Markup {
+fn errors(rows: &[QuorumFigures]) -> Html {
     let lines: Vec<(usize, String)> =
         rows.iter().filter_map(|row| Some((row.quorum, row.errors.describe()?))).collect();
     match lines.is_empty() {
@@ -316,7 +316,7 @@ fn errors(rows: &[QuorumFigures]) -> Markup {
     }
 }
 
-fn sentences(head: &str, lines: Vec<(usize, String)>) -> Markup {
+fn sentences(head: &str, lines: Vec<(usize, String)>) -> Html {
     html! {
         table {
             tr { th { (head) } th.text {} }
@@ -325,7 +325,7 @@ fn sentences(head: &str, lines: Vec<(usize, String)>) -> Markup {
     }
 }
 
-fn pairs(pairs: &[(&str, String)]) -> Markup {
+fn pairs(pairs: &[(&str, String)]) -> Html {
     html! {
         table {
             @for (name, value) in pairs { tr { td.text { (name) } td.text { (value) } } }

@@ -12,7 +12,7 @@ use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
@@ -128,7 +128,7 @@ pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
 }
 
 /// The nodes as the page shows them before its script runs.
-fn nodes(status: &ClusterView) -> Markup {
+fn nodes(status: &ClusterView) -> Html {
     html! {
         tbody #nodes {
             @for node in &status.nodes {
