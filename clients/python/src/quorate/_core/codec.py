@@ -34,10 +34,6 @@ parse_json = msgspec.json.Decoder(float_hook=float).decode
 # In older versions of msgspec, its error is no `ValueError`.
 NOT_JSON = (msgspec.DecodeError, ValueError)
 
-# glibc returns free memory to the system above twice the largest block that was freed so far. A large value exists in
-# three forms at once, so its call would spend half of its time on page faults. This frees a block without touching it.
-bytes(2 << 20)
-
 
 def _dump(value: Any) -> bytes:
     return _to_json(value).encode()
