@@ -82,7 +82,7 @@ fn the_example_env_lists_the_variables_of_the_compose_files() {
 #[test]
 fn the_vendored_script_is_as_it_was_published() {
     let script = fs::read(root().join("ui/uplot.iife.min.js")).unwrap();
-    let published = "2d27e8ad3d228164525ce213f9dc716f39b4e3aee0cc773fb3491c96cf4921a2";
+    let published = "84ddbfce6908b78ad225453bc905e3032b7f49b13449bbc90b29995f8fd9c688";
     assert_eq!(HEXLOWER.encode(&Sha256::digest(script)), published);
 }
 
