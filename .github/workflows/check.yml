@@ -23,7 +23,7 @@ jobs:
       # rust-toolchain.toml follows `stable`, whose new lints would fail an unchanged commit.
       RUSTUP_TOOLCHAIN: 1.100.1
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt

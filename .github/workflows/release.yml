@@ -22,14 +22,14 @@ jobs:
       # The container's. rust-toolchain.toml follows `stable`.
       RUSTUP_TOOLCHAIN: 1.100.1
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The checkout belongs to the runner's user, not to the container's.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add llvm-tools
       - run: RELEASE_TAG="$GITHUB_REF_NAME" scripts/release.sh
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/dist
@@ -42,11 +42,11 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # Each artifact gets a directory.
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: target/packages
       - run: scripts/release_files.sh "$GITHUB_REF_NAME" target/packages/*
@@ -67,10 +67,10 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: target/packages
       - run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
