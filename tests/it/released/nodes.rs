@@ -69,7 +69,6 @@ impl Nodes {
             node.set("ROLE", role);
         }
         let leader = &mut self.cluster.nodes[0];
-        leader.unset("DATA_DIR");
         leader.set("FOLLOWERS", &self.urls[1..].join(","));
         leader.set("WRITE_QUORUM", "2");
     }

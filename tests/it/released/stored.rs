@@ -13,7 +13,7 @@ use super::difference::{Differences, differences};
 use super::nodes::{Headers, MODES, Nodes, encoded, mode_of, quorate};
 use super::{Release, names_in};
 use crate::support::files::files_in;
-use crate::support::processes::Cluster;
+use crate::support::processes::{Cluster, until};
 use crate::support::raw::exchange;
 
 /// What the clients of a release were told.
@@ -202,6 +202,33 @@ pub(crate) fn assert_data_directories_open_whole() {
     for (archive, expected) in recorded::<Expected>(".tar.gz") {
         assert_opens_whole(&archive, expected);
     }
+}
+
+/// Keeps out a leader that overlooks its recorded file. With its followers' data, that would open whole too.
+#[test]
+fn a_recorded_leader_knows_its_cluster_and_waits_for_its_data() {
+    let mut leaders = 0;
+    for (archive, _) in recorded::<Expected>("quorum-disks-stopped.tar.gz") {
+        let mut nodes = Nodes::unpack(&archive, &[("RECOVERY_WAIT", "200ms")]);
+        let Ok(file) = std::fs::read(nodes.directory.path().join("n1/leader.json")) else { continue };
+        let file: Value = serde_json::from_slice(&file).unwrap();
+        let cluster_id = file["cluster"].as_str().unwrap();
+
+        for follower in ["n2", "n3"] {
+            std::fs::remove_dir_all(nodes.directory.path().join(follower)).unwrap();
+        }
+        nodes.cluster.restart(&[0, 1, 2]);
+
+        until("the leader names its file and its cluster", || {
+            let health = nodes.cluster.nodes[0].get("/health")?.body;
+            let message = health["recovery"]["message"].as_str().unwrap_or_default();
+            let is_named = message.contains("leader.json") && message.contains(cluster_id);
+            if is_named { Ok(()) } else { Err(health.to_string()) }
+        });
+        assert_eq!(nodes.get(0, "/ready").status, 503);
+        leaders += 1;
+    }
+    assert!(leaders > 0, "no recording has a leader's directory");
 }
 
 /// Shows R61.

@@ -13,11 +13,6 @@ use super::nodes::{MODES, Nodes, quorate};
 
 type Facts = BTreeSet<String>;
 
-/// Error codes whose responses have no body. Every error of every route lists them, too often for `excused.json`.
-const RETIRED_ERRORS: [&str; 3] = ["uri_too_long", "head_too_large", "http_version_not_supported"];
-/// A status that the recording lists only for nodes before 0.3.0, on every route that writes.
-const RETIRED_STATUS: &str = "501";
-
 fn gone(then: &Facts, now: &Facts) -> Differences {
     assert!(!then.is_empty(), "the recording was not understood");
     then.difference(now).map(|fact| format!("gone: ['{fact}']")).collect()
@@ -42,9 +37,7 @@ fn add_schema(facts: &mut Facts, document: &Value, path: &str, schema: &Value) {
         add_schema(facts, document, path, document.pointer(&reference[1..]).unwrap());
     }
     facts.extend(each(&schema["type"]).iter().map(|kind| format!("{path}: {}", kind.as_str().unwrap())));
-    let values =
-        each(&schema["enum"]).iter().filter(|value| !RETIRED_ERRORS.iter().any(|code| *value == code));
-    facts.extend(values.map(|value| format!("{path} = {value}")));
+    facts.extend(each(&schema["enum"]).iter().map(|value| format!("{path} = {value}")));
     for (keyword, step) in
         [("oneOf", ""), ("anyOf", ""), ("allOf", ""), ("items", "[]"), ("additionalProperties", ".*")]
     {
@@ -65,7 +58,7 @@ fn operation_facts(document: &Value, route: &str, method: &str) -> Facts {
         facts.extend((parameter["required"] != true).then(|| format!("{path} is optional")));
         add_schema(&mut facts, document, &path, &parameter["schema"]);
     }
-    let responses = fields(&operation["responses"]).filter(|(status, _)| *status != RETIRED_STATUS);
+    let responses = fields(&operation["responses"]);
     for (status, message) in responses.chain([(&"request".to_owned(), &operation["requestBody"])]) {
         facts.insert(status.clone());
         facts.extend(fields(&message["headers"]).map(|(name, _)| format!("{status} header {name}")));
