@@ -126,22 +126,28 @@ fn quorum_mode_is_upgraded_and_rolled_back() {
     }
 }
 
-/// The last release keeps everything in memory by default, and this one writes to disk. So the leader goes last,
-/// and first in the rollback.
+/// Keeps out a default directory that the other release does not find.
 #[test]
 #[ignore = "needs the last release: run scripts/upgrade_test.sh"]
 fn default_settings_are_upgraded_and_rolled_back() {
-    let mut durable = Durable::by_default(3, 2);
-    durable.cluster.nodes.iter_mut().for_each(|node| node.program = released());
-    durable.start_all();
-    let writers = Writers::start(&durable.cluster.nodes[..1]);
-    let wait = |cluster: &Cluster, _| cluster.wait_whole(0);
+    for is_leader_first in [true, false] {
+        let mut durable = Durable::by_default(3, 2);
+        durable.cluster.nodes.iter_mut().for_each(|node| node.program = released());
+        durable.start_all();
+        let writers = Writers::start(&durable.cluster.nodes[..1]);
 
-    roll(&mut durable.cluster, &writers, &order(4, 0, false), PROGRAM, wait);
-    durable.kill_all();
-    durable.start_all();
-    roll(&mut durable.cluster, &writers, &order(4, 0, true), &released(), wait);
-    writers.check(&durable.cluster, &durable.all(), "quorum, with default settings");
+        let order = order(4, 0, is_leader_first);
+        for program in [PROGRAM, &released()] {
+            roll(&mut durable.cluster, &writers, &order, program, |cluster, _| cluster.wait_whole(0));
+
+            // Only the disks have the data then.
+            durable.kill_all();
+            durable.start_all();
+        }
+
+        let what = format!("quorum with default settings, leader first: {is_leader_first}");
+        writers.check(&durable.cluster, &durable.all(), &what);
+    }
 }
 
 #[test]
@@ -170,7 +176,6 @@ fn raft_mode_is_upgraded_and_rolled_back() {
 #[test]
 #[ignore = "needs the last release: run scripts/upgrade_test.sh"]
 fn intents_and_consuls_api_work_at_every_step_and_back() {
-    // More than the last release lists in a session's record.
     const LOCKS: usize = 20;
     let use_api = |cluster: &Cluster| {
         for (node, other) in cluster.nodes.iter().zip(cluster.nodes.iter().cycle().skip(1)) {

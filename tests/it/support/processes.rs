@@ -204,7 +204,7 @@ impl Process {
             .env_clear()
             .current_dir(&self.working_directory)
             .envs(founds.then_some(("BOOTSTRAP", "1")))
-            .envs(in_memory.into_iter().filter(|_| value("MODE") != "raft" && self.program == PROGRAM))
+            .envs(in_memory.into_iter().filter(|_| value("MODE") != "raft"))
             .envs(&self.env)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
