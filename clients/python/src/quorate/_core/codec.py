@@ -12,7 +12,6 @@ import pybase64
 
 from .._errors import Rejected
 from .._types import Duration, Entry, HasId
-from .results import new_entry
 
 _UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _AMOUNT = r"(\d+(?:\.\d+)?)(ms|s|m|h|d)"
@@ -78,7 +77,7 @@ def decode_ttl(found: dict[str, Any]) -> float | None:
 
 
 def decode_entry(key: str, found: dict[str, Any]) -> Entry:
-    return new_entry(key, decode_value(found), found["version"], decode_ttl(found))
+    return Entry(key, decode_value(found), found["version"], ttl=decode_ttl(found))
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:

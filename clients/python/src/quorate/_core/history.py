@@ -5,7 +5,6 @@ from datetime import UTC, datetime
 from .._types import Duration, History, KeyChange, KeyState
 from .codec import decode_value
 from .request import Json, Request
-from .results import new_key_change, new_key_state
 from .session import Session
 from .steps import Steps
 
@@ -33,15 +32,15 @@ def history(
 def _change(change: Json) -> KeyChange:
     versions = change.get("transaction")
     applied_ms = change.get("applied_unix_ms")
-    return new_key_change(
-        change["kind"],
-        change["key"],
-        change["version"],
-        _state(change.get("before")),
-        _state(change.get("after")),
-        change.get("reason"),
-        range(versions[0], versions[1] + 1) if versions else None,
-        None if applied_ms is None else datetime.fromtimestamp(applied_ms / 1000, UTC),
+    return KeyChange(
+        kind=change["kind"],
+        key=change["key"],
+        version=change["version"],
+        before=_state(change.get("before")),
+        after=_state(change.get("after")),
+        reason=change.get("reason"),
+        transaction=range(versions[0], versions[1] + 1) if versions else None,
+        applied=None if applied_ms is None else datetime.fromtimestamp(applied_ms / 1000, UTC),
     )
 
 
@@ -49,4 +48,4 @@ def _state(state: Json | None) -> KeyState | None:
     if state is None:
         return None
     ttl = state["ttl_ms"] / 1000 if "ttl_ms" in state else None
-    return new_key_state(decode_value(state), ttl, state.get("held", False))
+    return KeyState(value=decode_value(state), ttl=ttl, held=state.get("held", False))

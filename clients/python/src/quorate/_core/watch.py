@@ -16,7 +16,6 @@ from .._types import Duration, Event
 from .clock import now, pauses
 from .codec import decode_value, seconds
 from .request import Json, Request
-from .results import new_event
 from .session import Session
 from .steps import Steps, Stop, Stopped, Wait
 
@@ -36,7 +35,7 @@ def long_poll(session: Session, request: Request, until: float, grace: float) ->
 
 def _events(page: Json) -> list[Event]:
     return [
-        new_event(event["event"], event["key"], decode_value(event), event["version"], event.get("reason"))
+        Event(event["event"], event["key"], decode_value(event), event["version"], event.get("reason"))
         for event in page["events"]
     ]
 
