@@ -40,7 +40,7 @@ part_dependencies() {
 
 part_python() {
   # The last three have the types that clients/python uses.
-  wheel ruff==0.17.8 mypy==2.5.0 httptools==0.9.0 msgspec==0.23.0 pybase64==1.6.1
+  wheel ruff==0.17.9 mypy==2.5.0 httptools==0.9.0 msgspec==0.23.0 pybase64==1.6.1
   select_files '*.py' '*.pyi'
   "$tools/bin/ruff" check --no-cache "${files[@]}"
   "$tools/bin/ruff" format --no-cache --diff "${files[@]}"
