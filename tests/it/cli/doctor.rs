@@ -370,17 +370,17 @@ fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
         }),
         &[("access", "warn", "n0: anybody who reaches its port")],
     );
-    // A node of 0.10.0 lists obstacles for the releases before it.
+    // A node of 0.11.0 rejects only the releases before 0.10.0, which is no obstacle here.
     with(
         ("/health", |body| {
             edit_json(body, |health| {
-                health["build"]["version"] = json!("0.10.0");
-                health["rollback_obstacles"] = json!([{"needs": "0.5.0", "reason": "", "advice": ""}]);
+                health["build"]["version"] = json!("0.11.0");
+                health["rollback_obstacles"] = json!([{"needs": "0.10.0", "reason": "", "advice": ""}]);
             })
         }),
-        &[("config", "warn", "0.10.0 on n0"), ("rollback", "ok", "safe to 0.10.0")],
+        &[("config", "warn", "0.11.0 on n0"), ("rollback", "ok", "safe to 0.11.0")],
     );
-    doctor.with(&["--rollback-to", "0.10.0"]).finds(&[("rollback", "ok", "safe to 0.10.0")]);
+    doctor.with(&["--rollback-to", "0.11.0"]).finds(&[("rollback", "ok", "safe to 0.11.0")]);
     with(
         ("/health", |body| {
             edit_json(body, |health| {
@@ -389,7 +389,7 @@ fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
         }),
         &[("rollback", "ok", "safe to 1.0.0, but to no older release (n0: why)")],
     );
-    doctor.with(&["--rollback-to", "0.10.0"]).finds(&[("rollback", "bad", "n0: not safe to 0.10.0: why")]);
+    doctor.with(&["--rollback-to", "0.11.0"]).finds(&[("rollback", "bad", "n0: not safe to 0.11.0: why")]);
     with(
         ("/api/status", |body| {
             edit_json(body, |status| {
