@@ -163,15 +163,16 @@ def test_an_error_begins_with_its_cause_and_merges_equal_responses(connect, tmp_
     pointers = f"not_leader ({', '.join(followers)})"
     assert str(unknown.value).startswith(f"no response in time ({leader}); {pointers}; the change may have been made")
     assert str(unavailable.value).startswith(f"Connection refused ({leader}); not_leader (")
-    assert [str(raised.value).count("nothing was stored") for raised in (unknown, unavailable)] == [0, 1]
+    assert str(unavailable.value).endswith("); nothing was stored")
 
 
-def test_an_unknown_outcome_does_not_quote_that_a_later_attempt_stored_nothing(connect, tmp_path):
+def test_the_outcome_stays_unknown_although_a_later_attempt_stored_nothing(connect, tmp_path):
     with Cluster("quorum", tmp_path, size=2) as cluster, Gateway(cluster.urls[0], DOWN) as gateway:
         with pytest.raises(OutcomeUnknown) as raised:
             connect([gateway.url], timeout=2).put("key", "x" * 2_000_000)
     assert str(raised.value).startswith("the response is not a quorate node's: status 502")
-    assert "too_large" in str(raised.value) and "nothing was stored" not in str(raised.value)
+    assert "too_large" in str(raised.value)
+    assert str(raised.value).endswith("; the change may have been made, or may still be made")
 
 
 def test_the_error_for_a_redirect_shows_its_location(connect):

@@ -51,6 +51,8 @@ class OutcomeUnknown(QuorateError):
     The same call with this `idempotency_key` finds out, and applies the change at most once, for as long as the
     cluster remembers the key (`IDEMPOTENCY_TTL`, `IDEMPOTENCY_MAX`). Later, after `update`, or if it is `None`, read
     the key instead.
+
+    The message quotes the nodes' responses. Where one says that nothing was stored, it means only that attempt.
     """
 
     def __init__(self, message: str, *, idempotency_key: str | None = None) -> None:

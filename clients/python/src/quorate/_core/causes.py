@@ -1,15 +1,6 @@
 """Why no node has served a request, for the message of its error. Only people read it: no decision depends on it."""
 
-import re
-
 from .._errors import Rejected
-
-# A node speaks of one attempt, and the end of the message of the whole call. "Try again" is what the call has done.
-_OUTCOME = re.compile(r"[:;,] nothing was (?:stored|changed|done|sent)(?:[:;,] try again(?: or ask another node)?$)?")
-
-
-def without_outcome(message: str) -> str:
-    return _OUTCOME.sub("", message)
 
 
 def summary(errors: list[tuple[str, Rejected]], first: tuple[str, Rejected] | None) -> str:
@@ -18,7 +9,7 @@ def summary(errors: list[tuple[str, Rejected]], first: tuple[str, Rejected] | No
 
     urls_by_cause: dict[str, dict[str, None]] = {}
     for url, error in [first, *ordered] if first else ordered:
-        cause = error.code if error.status == 421 and error.code == "not_leader" else without_outcome(str(error))
+        cause = error.code if error.status == 421 and error.code == "not_leader" else str(error)
         urls_by_cause.setdefault(cause, {})[url] = None
 
     return "; ".join(f"{cause} ({', '.join(urls)})" for cause, urls in urls_by_cause.items())

@@ -16,7 +16,6 @@ import socket
 from .._errors import LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from .._types import Comparison, Delete, Duration, Get, HasValue, HasVersion, Leader, Operation, Put, TxnResult
 from . import txn
-from .causes import without_outcome
 from .clock import now
 from .codec import seconds
 from .election import holder_in, holder_of_lock
@@ -107,7 +106,8 @@ class LockHold(Hold):
                     yield Wait(min(now() + (RETRY_PAUSE_S if is_outage else _LONG_PAUSE_S), limit))
                 elif self._is_written or self._creation.is_open():
                     # That the last attempt has stored nothing says nothing of an earlier one.
-                    raise OutcomeUnknown(f"{without_outcome(str(error))}; the {self} may have been written") from None
+                    message = f"the {self} may have been written; the last attempt failed: {error}"
+                    raise OutcomeUnknown(message) from None
                 else:
                     raise
         yield from self._ticket.leave()
