@@ -58,7 +58,7 @@ impl MachineInfo {
 
 /// The time by the machine's clock: UTC, as in RFC 3339, to the second.
 pub(crate) fn now() -> String {
-    humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string()
+    format!("{:.0}", jiff::Timestamp::now())
 }
 
 /// From `/proc/cpuinfo`, whose lines have other names on each architecture.
@@ -125,10 +125,10 @@ mod tests {
 
     #[test]
     fn the_time_is_readable_for_people_and_programs() {
-        let before = std::time::SystemTime::now();
+        let before = jiff::Timestamp::now().as_second();
         let now = now();
-        let parsed = humantime::parse_rfc3339(&now).unwrap();
-        let second = std::time::Duration::from_secs(1);
-        assert!(parsed + second > before && parsed <= before + 60 * second, "{now}");
+        assert_eq!(now.len(), "2026-01-31T23:59:59Z".len(), "{now}");
+        let parsed = now.parse::<jiff::Timestamp>().unwrap().as_second();
+        assert!((before..=before + 60).contains(&parsed), "{now}");
     }
 }

@@ -373,8 +373,8 @@ fn is_ours(stem: &str) -> bool {
 
 /// UTC to the second: `20260131T235959Z`.
 fn timestamp(at: SystemTime) -> String {
-    // humantime panics on a time before 1970.
-    humantime::format_rfc3339_seconds(at.max(UNIX_EPOCH)).to_string().replace(['-', ':'], "")
+    let at = jiff::Timestamp::try_from(at.max(UNIX_EPOCH)).unwrap_or(jiff::Timestamp::MAX);
+    at.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
 fn text(error: impl std::fmt::Display) -> String {
