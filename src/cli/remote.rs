@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use quorate_client::raw::{Attempts, Fence, Nodes, Response};
+use quorate_client::raw::{Attempts, Nodes, Response};
 pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
 use quorate_client::{Cause, Error, Hint};
 use serde::de::DeserializeOwned;
@@ -25,8 +25,8 @@ pub(super) use identity::Identity;
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The longest `--timeout`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The variable in which `quorate lock` tells the commands below it what their reads must reflect.
-pub(super) const FENCES: &str = "QUORATE_LOCK_FENCES";
+/// The variable that `quorate lock` sets for the commands below it. Only its presence counts.
+pub(super) const UNDER_LOCK: &str = "QUORATE_LOCK_FENCES";
 
 /// The node to talk to, and the form of its answers. Part of the arguments of every client command.
 #[derive(Clone)]
@@ -100,12 +100,9 @@ pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// One for each `quorate lock` that this command runs under.
-pub(super) fn fences() -> Result<Vec<Fence>, CliError> {
-    let Some(json) = env_value(FENCES) else { return Ok(Vec::new()) };
-    serde_json::from_str(&json).map_err(|error| {
-        CliError::Usage(format!("{FENCES} is not as `quorate lock` sets it ({error}): unset it"))
-    })
+/// Returns true if this command runs under `quorate lock`, where a read that names no guarantee is linearizable.
+pub(super) fn is_under_lock() -> bool {
+    env_value(UNDER_LOCK).is_some()
 }
 
 impl Target {
@@ -139,7 +136,7 @@ impl Target {
             self.has_reached_node,
             Arc::new(remark),
         )
-        .for_command(fences()?))
+        .for_command(is_under_lock()))
     }
 
     /// Its token and certificates.

@@ -1,6 +1,5 @@
 """Finding a node, retrying once only, and never going back in time."""
 
-import json
 import time
 from contextlib import contextmanager
 from urllib.parse import parse_qs, urlsplit
@@ -255,14 +254,11 @@ def test_a_read_stays_with_a_slow_node_unless_all_respond_alike(connect, store, 
 
 
 @one_mode
-def test_a_read_under_a_lock_sees_what_came_before_it(connect, store, cluster, key, monkeypatch, caplog):
+def test_a_read_under_a_lock_sees_what_came_before_it(connect, store, cluster, key, caplog):
     with lagging(cluster) as (leader, follower), Gateway(leader.url) as gateway:
         holder = connect([gateway.url, follower.url], consistency="session")
         store.put(key, 1)
         with holder.lock(key + "lock", ttl=600):
             gateway.always = (False, 404)
             assert holder.get(key).value == 1
-        own = {"history_id": http.get(leader.url + "/health").json()["history_id"], "version": store.put(key, 2)}
-        monkeypatch.setenv("QUORATE_LOCK_FENCES", json.dumps([own, {"history_id": "another", "version": 2**60}]))
-        assert connect([follower.url]).get(key, consistency="session").value == 2
     assert "lost data" not in caplog.text

@@ -242,7 +242,7 @@ def test_a_wrong_argument(client, wrong):
 
 
 @both_clients
-@pytest.mark.parametrize(("name", "value"), [("TOKEN", f"{TOKEN}é"), ("URL", ""), ("LOCK_FENCES", "[")])
+@pytest.mark.parametrize(("name", "value"), [("TOKEN", f"{TOKEN}é"), ("URL", "")])
 def test_a_wrong_variable(client, name, value, monkeypatch):
     monkeypatch.setenv("QUORATE_TOKEN", TOKEN)
     monkeypatch.setenv(f"QUORATE_{name}", value)

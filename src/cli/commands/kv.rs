@@ -20,7 +20,9 @@ use serde_json::value::RawValue;
 
 use self::ls::raw_key;
 use crate::cli::output::{emit, emit_bytes, remark, shell_word, shown_json, shown_key};
-use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, not_understood, parse, refused};
+use crate::cli::remote::{
+    Effect, NodeRequest, QueryParams, Target, is_under_lock, not_understood, parse, refused,
+};
 use crate::cli::{CliError, value};
 use crate::input::QuorumSize;
 use crate::mode::Durability;
@@ -181,13 +183,15 @@ fn written(answer: &Response, verb: &str) -> Result<String, serde_json::Error> {
 // The guarantees of a read or a listing.
 #[derive(Args)]
 struct ConsistencyOptions {
-    /// The response reflects every write that was acknowledged before. The default in raft mode, and with several URLs
+    /// The response reflects every write that was acknowledged before. The default in raft mode, with several URLs,
+    /// and under `quorate lock`
     #[arg(long, conflicts_with = "min_acks")]
     linearizable: bool,
     /// As --linearizable, but in raft mode a round trip faster, by relying on the leader's lease and so on clocks
     #[arg(long, conflicts_with_all = ["linearizable", "min_acks"])]
     lease_read: bool,
-    /// Read the node's own copy, which needs no leader and may be stale. The default in quorum mode with one URL
+    /// Read the node's own copy, which needs no leader and may be stale. The default in quorum mode with one URL,
+    /// except under `quorate lock`
     #[arg(long, conflicts_with_all = ["linearizable", "lease_read", "min_acks"])]
     local: bool,
     /// Quorum mode, at the leader: wait until N followers, or all, hold the result. Linearizable if N is at least WRITE_QUORUM
@@ -199,10 +203,10 @@ struct ConsistencyOptions {
 }
 
 impl ConsistencyOptions {
-    /// The options for `target`. Whoever lists several nodes asks the cluster, and not one copy.
+    /// The options for `target`. Whoever lists several nodes or holds a lock asks the cluster, and not one copy.
     fn at(mut self, target: &Target) -> ConsistencyOptions {
         let names_none = self.name().is_none() && self.min_acks.is_none() && self.min_version.is_none();
-        self.linearizable |= names_none && target.each_node().len() > 1;
+        self.linearizable |= names_none && (target.each_node().len() > 1 || is_under_lock());
         self
     }
 

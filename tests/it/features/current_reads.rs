@@ -23,12 +23,6 @@ fn a_raft_member_that_is_cut_off_serves_only_local_reads() {
     }
     assert_ne!(run(&["get", "k", "--url", &node.url()], &[]).0, 0);
     assert_eq!(run(&["get", "k", "--local", "--url", &node.url()], &[]).1, "1\n");
-
-    let fences = json!([{"version": version, "history_id": node.health()["history_id"]}]).to_string();
-    let url = node.url();
-    let under_lock = [("QUORATE_URL", &*url), ("QUORATE_LOCK_FENCES", &fences)];
-    assert_ne!(run(&["get", "k"], &under_lock).0, 0);
-    assert_eq!(run(&["get", "k", "--local"], &under_lock).1, "1\n");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 """Where the nodes are and how the client proves who it is: from arguments, or else the variables of the CLI."""
 
 import functools
-import json
 import logging
 import os
 import re
@@ -42,13 +41,6 @@ class Settings:
         self.urls = tuple(dict.fromkeys(_base_url(text, scheme) for text in texts if text.strip()))
         if not self.urls:
             raise ValueError(problem)
-
-        # The history and the version of each `quorate lock` that runs this program.
-        try:
-            fences = json.loads(_variable("LOCK_FENCES") or "[]")
-            self.fences = [(fence["history_id"], int(fence["version"])) for fence in fences]
-        except (KeyError, TypeError, ValueError) as error:
-            raise ValueError("QUORATE_LOCK_FENCES is not as `quorate lock` sets it: unset it") from error
 
         if token is None and token_file is None:
             token = Token(_variable("TOKEN") or "")

@@ -19,7 +19,7 @@ mod transport;
 pub use crate::client::barrier;
 pub use base_url::{BaseUrl, parse_url, unquote};
 pub use changes::{Change, Changes, Start};
-pub use failover::{Attempts, Fence, Nodes, Notify};
+pub use failover::{Attempts, Nodes, Notify};
 pub use keep_alive::{RENEWALS_PER_TTL, renew_until_ended, renewal};
 pub use lock::{Contender, QUEUE_PREFIX};
 pub(crate) use lock::{LockValue, Moment};

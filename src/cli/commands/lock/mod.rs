@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cli::CliError;
 use crate::cli::output::remark;
 use crate::cli::process::signals::die_of;
-use crate::cli::remote::{FENCES, TIMEOUT_DEFAULT, Target, fences};
+use crate::cli::remote::{TIMEOUT_DEFAULT, Target, UNDER_LOCK};
 use crate::units::parse_duration;
 pub(crate) use guard::guard;
 use guard::{GuardedCommand, HolderSignals};
@@ -51,7 +51,7 @@ pub(crate) struct LockArgs {
     target: Target,
     /// The command and its arguments, after --. QUORATE_FENCING_TOKEN is a number that increases with each holder, and
     /// QUORATE_LOCK_HELD a comparison for `quorate txn` that holds as long as the lock does.
-    /// Through QUORATE_LOCK_FENCES, reads of `quorate` reflect every write before the lock
+    /// While QUORATE_LOCK_FENCES is set, a read of `quorate` that names no guarantee is linearizable
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -64,7 +64,6 @@ pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
     let deadline = wait.map(|wait| Instant::now() + wait);
     let mut lock = contender(name.clone(), ttl, holder, target)?;
     let mut signals = HolderSignals::catch()?;
-    let mut fences = fences()?;
     let token = tokio::select! {
         biased;
         signal = signals.next_fatal() => {
@@ -75,16 +74,13 @@ pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
             }
             return Err(die_of(signal));
         }
-        token = async {
-            let token = lock.acquire(deadline, Duration::ZERO).await?;
-            fences.push(lock.fence(token).await);
-            Ok::<_, CliError>(token)
-        } => token?,
+        token = lock.acquire(deadline, Duration::ZERO) => token?,
     };
     let variables = [
         ("QUORATE_FENCING_TOKEN", token.to_string()),
         ("QUORATE_LOCK_HELD", lock.held_json()),
-        (FENCES, serde_json::json!(fences).to_string()),
+        // Clients of 0.11.0 reject a value that is no JSON array.
+        (UNDER_LOCK, "[]".to_owned()),
     ];
     let mut processes = match GuardedCommand::start(&command, variables, signals) {
         Ok(processes) => processes,

@@ -137,29 +137,76 @@ fn a_read_passes_a_frozen_node_while_writes_are_stopped() {
     assert_eq!(run(&["get", "k", "--local", "--timeout=1h", "--url", &urls], &[]).1, "1\n");
 }
 
+/// The arguments that run the command `line` with `urls`, under a lock that is taken at `leader`.
+fn under_lock<'a>(leader: &'a str, line: &'a str, urls: &'a str) -> Vec<&'a str> {
+    let mut args = vec!["lock", "job", "--ttl", "1h", "--url", leader, "--", PROGRAM];
+    args.extend(line.split(' '));
+    args.extend(["--url", urls]);
+    args
+}
+
+/// Each command reads what an earlier holder wrote, although it asks `stale` first, which lacks that.
+fn check_reads_under_lock(leader: &str, stale: &str) {
+    let print = |line: &str, urls: &str| {
+        let (code, printed, said) = run(&under_lock(leader, line, urls), &[]);
+        assert_eq!(code, 0, "{line}: {said}");
+        printed
+    };
+    print("put app/fresh 7654321", leader);
+    let lease = print("lease grant 1h", leader).trim().to_owned();
+
+    let urls = format!("{stale},{leader}");
+    for (line, expected) in [
+        ("get app/fresh", "7654321"),
+        ("ls app/", "fresh"),
+        ("data --prefix app/", "7654321"),
+        ("export --prefix app/", "7654321"),
+        ("history app/fresh", "7654321"),
+        ("delete --prefix app/ --dry-run", "would delete 1 key"),
+        ("lease list", &lease),
+        (&format!("lease show {lease}"), "ttl\t3600s"),
+    ] {
+        let printed = print(line, &urls);
+        assert!(printed.contains(expected), "{line}: {printed}");
+    }
+
+    let mut watcher = quorate(&under_lock(leader, "watch --initial --prefix app/", &urls), &[]);
+    let mut watcher = watcher.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let first = BufReader::new(watcher.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    rustix::process::kill_process(pid_of(watcher.id()), rustix::process::Signal::TERM).unwrap();
+    end(watcher);
+    assert!(first.ends_with("put\tapp/fresh\t7654321"), "{first}");
+
+    assert_eq!(print("data --prefix app/ --local", stale), "");
+}
+
 /// Keeps out a locked increment that began with the value of a node that was cut off.
 #[test]
-fn reads_under_locks_reflect_earlier_writes_of_their_own_cluster() {
-    let (cluster, other) = (with_stale_follower(), Cluster::start(1, 1, &[]));
-    other.nodes[0].write("", "k", 7);
-    let [leader, stale, other_url] =
-        [&cluster.nodes[0], &cluster.nodes[1], &other.nodes[0]].map(Process::url);
-    // The last fence is that of a release without history ids.
-    let script = format!(
-        r#""$0" get k
-        "$0" get k --min-version 1
-        "$0" get k --min-acks 1 --url {leader}
-        "$0" ls --url {stale} || echo $?
-        "$0" get k --url {other_url}
-        "$0" lock inner --ttl 1h --url {other_url} -- "$0" get k
-        export QUORATE_LOCK_FENCES='[{{"version":1000}}]'
-        "$0" get k
-        "$0" get k --url {other_url}"#
-    );
-    let urls = format!("{stale},{leader}");
-    let args = ["lock", "job", "--ttl", "1h", "--", "/bin/sh", "-c", script.as_str(), PROGRAM];
-    let (_, printed, said) = run(&args, &[("QUORATE_URL", urls.as_str())]);
-    assert_eq!(Vec::from_iter(printed.lines()), ["100", "100", "100", "5", "7", "100", "100", "7"], "{said}");
+fn a_plain_read_under_a_lock_is_linearizable_in_quorum_mode() {
+    let cluster = with_stale_follower();
+    let leader = cluster.nodes[0].url();
+    let stale = cluster.nodes[1].url();
+    check_reads_under_lock(&leader, &stale);
+
+    // Without the lock, one URL would mean that node's own copy.
+    for (line, expected) in [("get k", "100\n"), ("ls app/", "fresh"), ("data --prefix app/", "7654321")] {
+        let (_, printed, said) = run(&under_lock(&leader, line, &stale), &[]);
+        assert!(printed.contains(expected), "{line}: {printed}{said}");
+    }
+
+    // The leases have no linearizable route, so the node itself has to catch up.
+    let (code, printed, said) = run(&under_lock(&leader, "lease list", &stale), &[]);
+    assert_eq!((code, printed.as_str()), (5, ""), "{said}");
+}
+
+/// Keeps out leases and watches from the stale copy of a member that was cut off.
+#[test]
+fn a_plain_read_under_a_lock_is_linearizable_in_raft_mode() {
+    let members = Members::started(3, &[FAULTS[0], FAULTS[1], ("READ_TIMEOUT", "200ms")]);
+    let leader = members.leader();
+    let stale = (leader + 1) % 3;
+    cut_off(&members, stale);
+    check_reads_under_lock(&members.nodes[leader].url(), &members.nodes[stale].url());
 }
 
 /// Keeps out a watch that skipped the changes of a restored cluster.

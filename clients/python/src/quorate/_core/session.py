@@ -54,7 +54,6 @@ class Session:
         self.patience = timeout / 3
         # The highest version that a response has shown.
         self.version = 0
-        self._fences = settings.fences
         # Responses that have shown a state without its version, and how many of them `version` is known to cover.
         self._unversioned = self._covered = 0
         # Reads in a row that were given up while nodes kept them waiting.
@@ -117,8 +116,6 @@ class Session:
 
         if self.is_version_behind():
             yield from self.catch_up(deadline)
-        if self._fences:
-            yield from self._pass_fences(request, deadline)
         if not self.version:
             return (yield from self.send(request, deadline))
         if self._stalled >= len(self.nodes.order):
@@ -129,16 +126,6 @@ class Session:
         self._stalled = 0
         self.observe(body["version"])
         return body
-
-    def _pass_fences(self, read: Request, deadline: float) -> Steps[None]:
-        """Has reads reflect all that came before the locks of this cluster that this program runs under."""
-        query = {"prefix": read.query.get("key") or read.query.get("prefix"), "limit": 1, "keys_only": True}
-        own = (yield from self.read(Request("/data", query), "stale", deadline)).get("history_id")
-        for history, version in self._fences:
-            # Without both ids, the lock may be of this cluster.
-            if history == own or None in (history, own):
-                self.observe(version)
-        self._fences = []
 
     def _read_at_version(self, request: Request, deadline: float) -> Steps[Json | None]:
         """Returns `None` if the cluster has lost `version`, for which every node would wait in vain."""

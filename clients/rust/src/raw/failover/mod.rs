@@ -10,8 +10,7 @@ mod race;
 mod retry_age;
 mod round;
 
-pub use freshness::Fence;
-pub(super) use freshness::{Freshness, position};
+pub(super) use freshness::Freshness;
 pub(super) use nodes::Node;
 pub use nodes::{Nodes, Notify};
 pub(super) use race::Race;

@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Fence;
 use super::hedges::Hedges;
 use crate::error::{Cause, Result};
 use crate::raw::{BaseUrl, Effect, Response, Transport};
@@ -33,8 +32,10 @@ pub struct Nodes {
     pub(super) is_urgent: bool,
     notify: Notify,
     believes_gateways: bool,
-    /// `None` for a client, whose session says how fresh a read must be.
-    pub(super) fences: Option<Arc<[Fence]>>,
+    /// False for a client, whose session says how fresh a read must be.
+    pub(super) is_for_command: bool,
+    /// The command runs under `quorate lock`.
+    pub(super) is_under_lock: bool,
 }
 
 #[derive(Clone)]
@@ -57,14 +58,14 @@ impl Nodes {
             is_urgent: false,
             notify,
             believes_gateways: false,
-            fences: None,
+            is_for_command: false,
+            is_under_lock: false,
         }
     }
 
-    /// For a command that runs under these locks, if any. [`Nodes::send`] and the start of a watch then avoid
-    /// nodes that lag.
-    pub fn for_command(self, fences: Vec<Fence>) -> Nodes {
-        Nodes { fences: Some(fences.into()), ..self }
+    /// The nodes of a command. [`Nodes::send`] and the start of a watch then avoid nodes that lag.
+    pub fn for_command(self, is_under_lock: bool) -> Nodes {
+        Nodes { is_for_command: true, is_under_lock, ..self }
     }
 
     /// The same nodes, with an order of their own and without notices.

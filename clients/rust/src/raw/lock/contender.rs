@@ -8,10 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Moment;
 use super::queue::Queue;
-use super::requests::{Creation, send, transact};
+use super::requests::{Creation, transact};
 use crate::error::{Result, invalid};
-use crate::raw::failover::position;
-use crate::raw::{Attempts, Fence, Nodes, Transport, random_id};
+use crate::raw::{Attempts, Nodes, Transport, random_id};
 use crate::{Compare, Entry, Lost, Op, TIME_MAX, Txn, Value};
 
 /// The pause after a request that no node could do.
@@ -115,14 +114,6 @@ impl Contender {
     /// The same, as `/txn` takes it.
     pub fn held_json(&self) -> String {
         json!({"key": self.name, "value": self.own}).to_string()
-    }
-
-    /// What reads of other processes must reflect, given the fencing token. It leaves time for a renewal.
-    pub async fn fence(&self, token: u64) -> Fence {
-        let (nodes, request) = (self.request_nodes().quiet(true), position(&self.name, Some(token)));
-        let mut attempts = Attempts::until(Instant::now() + nodes.transport.timeout);
-        let response = send(&nodes, &request, &mut attempts).await;
-        Fence { version: token, history_id: response.ok().and_then(|response| response.history_id) }
     }
 
     pub(crate) fn written_at(&self) -> Moment {
