@@ -7,10 +7,10 @@ use super::changes::{HAS_EXPIRED, Undone, is_expiry, is_held};
 
 /// Undoes all `changes` of a key, which are oldest first. The key `is_named` if the user has asked for it alone.
 pub(super) fn undo(changes: &[KeyChange], is_named: bool) -> Option<Undone<'_>> {
-    let earlier = changes.first()?.before.as_ref();
+    let restored = Undone::before(changes.first()?);
     let unchanged = Undone::at(changes.last()?.after.as_ref());
-    let Some(earlier) = earlier.filter(|_| earlier != unchanged.state) else {
-        return Some(Undone::at(earlier));
+    let Some(earlier) = restored.state.filter(|earlier| Some(*earlier) != unchanged.state) else {
+        return Some(restored);
     };
     if is_held(earlier) {
         return Some(unchanged.left_out(WAS_HELD));
@@ -25,6 +25,6 @@ pub(super) fn undo(changes: &[KeyChange], is_named: bool) -> Option<Undone<'_>> 
         // A shorter TTL may have been the mistake. But a write with `keep_ttl` has one too: the time that was left.
         Some(_) if !is_named => unchanged
             .left_out("it has expired. If the mistake shortened its TTL, revert this key by its name"),
-        _ => Undone::at(Some(earlier)),
+        _ => restored,
     })
 }

@@ -31,7 +31,7 @@ pub(super) fn undo<'a>(changes: &'a [KeyChange], versions: &Versions) -> Option<
             expired = change.before.as_ref();
         }
         if is_chosen(change) {
-            undone = undo_one(change, undone.state, &mut expired);
+            undone = undo_one(change, undone, &mut expired);
         }
         if undone.has_changed {
             break;
@@ -40,20 +40,17 @@ pub(super) fn undo<'a>(changes: &'a [KeyChange], versions: &Versions) -> Option<
     Some(undone)
 }
 
-/// Undoes one change of a key that is in `state`.
-fn undo_one<'a>(
-    change: &'a KeyChange,
-    state: Option<&'a KeyState>,
-    expired: &mut Option<&'a KeyState>,
-) -> Undone<'a> {
+/// Undoes one change of a key, whose later changes have left `so_far`.
+fn undo_one<'a>(change: &'a KeyChange, so_far: Undone<'a>, expired: &mut Option<&'a KeyState>) -> Undone<'a> {
     let before = change.before.as_ref();
     let after = change.after.as_ref();
-    let unchanged = Undone::at(state);
+    let state = so_far.state;
+    let unchanged = Undone { left_out: None, ..so_far };
     if before.is_some_and(is_held) {
         return unchanged.left_out(WAS_HELD);
     }
     if shown(state) == before {
-        return Undone::at(before);
+        return Undone::before(change);
     }
     if is_expiry(change) {
         return unchanged.left_out(HAS_EXPIRED);
@@ -71,7 +68,7 @@ fn undo_one<'a>(
         *expired = before;
         return unchanged.left_out(HAS_EXPIRED);
     }
-    Undone::at(before)
+    Undone::before(change)
 }
 
 /// The history does not show when a lease or a session ends, so a key that one holds counts as absent. If it is

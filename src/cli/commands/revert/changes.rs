@@ -32,10 +32,12 @@ pub(super) struct Changes {
 }
 
 /// A key after an undo.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) struct Undone<'a> {
     /// `None` if it is not to exist.
     pub state: Option<&'a KeyState>,
+    /// The change that has replaced `state`, if that is an earlier state of the key.
+    pub replaced_by: Option<&'a KeyChange>,
     /// Why its earlier value does not return.
     pub left_out: Option<&'static str>,
     /// A later change, which must stay, is in the way.
@@ -44,7 +46,12 @@ pub(super) struct Undone<'a> {
 
 impl<'a> Undone<'a> {
     pub(super) fn at(state: Option<&'a KeyState>) -> Undone<'a> {
-        Undone { state, left_out: None, has_changed: false }
+        Undone { state, replaced_by: None, left_out: None, has_changed: false }
+    }
+
+    /// The key as it was before `change`.
+    pub(super) fn before(change: &'a KeyChange) -> Undone<'a> {
+        Undone { replaced_by: Some(change), ..Undone::at(change.before.as_ref()) }
     }
 
     pub(super) fn left_out(self, reason: &'static str) -> Undone<'a> {

@@ -9,7 +9,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
-use std::{mem, ptr};
+use std::mem;
 
 use quorate_client::{KeyChange, KeyState};
 
@@ -155,7 +155,7 @@ impl<'a> Passes<'a> {
         let mut edits = Vec::new();
         let mut existing = HashSet::new();
         for (key, changes) in self.changes.by_key.iter().filter(|(key, _)| !is_settled(key)) {
-            let Some(Undone { state, left_out, has_changed }) = self.undo(rule, key, changes) else {
+            let Some(Undone { state, left_out, has_changed, .. }) = self.undo(rule, key, changes) else {
                 continue;
             };
             if let Some(reason) = left_out {
@@ -206,15 +206,9 @@ impl<'a> Passes<'a> {
             }
         };
 
-        let has_replaced_it = |change: &&KeyChange| {
-            change.before.as_ref().zip(undone.state).is_some_and(|(before, state)| ptr::eq(before, state))
-        };
-        let is_over = changes
-            .iter()
-            .find(has_replaced_it)
-            .is_some_and(|change| self.changes.would_have_expired(change));
+        let is_over = undone.replaced_by.is_some_and(|change| self.changes.would_have_expired(change));
         Some(if now.is_none() && is_over {
-            Undone { state: None, ..undone }.left_out(HAS_EXPIRED)
+            Undone { state: None, replaced_by: None, ..undone }.left_out(HAS_EXPIRED)
         } else {
             undone
         })

@@ -31,7 +31,7 @@ fn changes(states: &str) -> Vec<KeyChange> {
 /// `expected` is a state, and a word of the reason if the key is not restored.
 #[track_caller]
 fn check(undone: Option<Undone<'_>>, expected: &str, case: &str) {
-    let Undone { state: actual, left_out, has_changed } = undone.unwrap();
+    let Undone { state: actual, left_out, has_changed, .. } = undone.unwrap();
     let (wanted, word) =
         expected.split_once(' ').map_or((expected, None), |(state, word)| (state, Some(word)));
     let wanted: Option<KeyState> = serde_json::from_str(&state(wanted).to_string()).unwrap();
@@ -92,7 +92,7 @@ fn a_change_is_undone_unless_a_later_one_is_in_its_way() {
         let case = format!("{states}, --change {versions}");
         check(change::undo(&changes(states), &versions.parse().unwrap()), expected, &case);
     }
-    assert_eq!(change::undo(&changes("a b"), &"2".parse().unwrap()), None);
+    assert!(change::undo(&changes("a b"), &"2".parse().unwrap()).is_none());
 }
 
 /// Keeps out an expired key that returns because it was last written with `keep_ttl`.
