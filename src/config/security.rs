@@ -23,10 +23,9 @@ impl Check<'_> {
                 Vec::new()
             }
         };
-        let mut clients = self.files(&[TLS_CERT, TLS_KEY], &[TLS_CLIENT_CA]);
-        clients.extend(self.files(&[TLS_CLIENT_CA], &[]));
         Settings {
-            clients,
+            clients: self.files(&[TLS_CERT, TLS_KEY], &[TLS_CLIENT_CA]),
+            client_ca: self.files(&[TLS_CLIENT_CA], &[]).pop(),
             peers,
             allows_plain_peers: mode.as_deref() == Some("prefer"),
             tokens: self.files(&[AUTH_FILE], &[]),

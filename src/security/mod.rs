@@ -82,8 +82,10 @@ impl Source {
 /// The files of a node. An empty list turns that part off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// `TLS_CERT`, `TLS_KEY`, and perhaps `TLS_CLIENT_CA`.
+    /// `TLS_CERT` and `TLS_KEY`.
     pub(crate) clients: Vec<Source>,
+    /// `TLS_CLIENT_CA`.
+    pub(crate) client_ca: Option<Source>,
     /// `PEER_TLS_CERT`, `PEER_TLS_KEY` and `PEER_TLS_CA`.
     pub(crate) peers: Vec<Source>,
     /// `PEER_TLS=prefer`.
@@ -101,12 +103,8 @@ impl Settings {
     /// The tokens of clients. A node that must not be open, and has nothing else to close it, gets an empty list.
     fn client_tokens(&self) -> Result<Option<Reloaded<Tokens>>, String> {
         let nobody = || Reloaded::new(Tokens::default(), Vec::new(), Tokens::parse);
-        let needs_list = self.closes_without_file && !self.has_client_ca();
+        let needs_list = self.closes_without_file && self.client_ca.is_none();
         Ok(Reloaded::open(&self.tokens, Tokens::parse)?.or_else(|| needs_list.then(nobody)))
-    }
-
-    fn has_client_ca(&self) -> bool {
-        self.clients.len() > 2
     }
 
     /// Both settings may be given if they agree: an entrypoint may export the variable from the file.
@@ -161,8 +159,9 @@ struct Parts {
 impl Security {
     /// Reads the files. The error names one, and what is wrong with it. Blocks.
     pub(crate) fn load(settings: Settings) -> Result<Security, String> {
+        let for_clients = [settings.clients.as_slice(), settings.client_ca.as_slice()].concat();
         let parts = Parts {
-            clients: Reloaded::open(&settings.clients, ForClients::parse)?,
+            clients: Reloaded::open(&for_clients, ForClients::parse)?,
             peers: Reloaded::open(&settings.peers, ForPeers::parse)?,
             tokens: settings.client_tokens()?,
             cluster_tokens: settings.cluster_tokens()?,
@@ -196,7 +195,7 @@ impl Security {
 
     /// Returns true if clients need a token or a certificate.
     pub(crate) fn authenticates_clients(&self) -> bool {
-        self.has_tokens() || self.0.settings.has_client_ca()
+        self.has_tokens() || self.0.settings.client_ca.is_some()
     }
 
     /// Returns true under `PEER_TLS=require`.
