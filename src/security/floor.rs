@@ -7,11 +7,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::tokens::Tokens;
 
@@ -46,10 +48,10 @@ impl AddedNames {
         let loaded = now();
         self.0.lock().extend(added.into_iter().map(|name| (name.to_owned(), loaded.clone())));
 
-        let deadline = Instant::now() + CATCH_UP_WAIT;
-        while !loaded.initialized() && Instant::now() < deadline {
-            thread::sleep(Duration::from_millis(1));
-        }
+        // The timer is in a task, which a shutdown cancels. On this thread, a shutdown would make it panic.
+        let mut waiting = JoinSet::new();
+        waiting.spawn(async move { timeout(CATCH_UP_WAIT, loaded.wait()).await.is_ok() });
+        Handle::current().block_on(waiting.join_next());
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Loaded> {
