@@ -112,7 +112,6 @@ async fn start(
     secrets: Option<Secrets>,
 ) -> Result<LocalCluster, CliError> {
     let (min_delay, max_delay) = delay.map_or_else(Default::default, |delay| (delay.min, delay.max));
-    let data_in = |of: Mode| data.filter(|_| mode == of).map(|folder| folder.path().to_owned());
     let options = ClusterOptions {
         followers,
         write_quorum: 1,
@@ -120,8 +119,8 @@ async fn start(
         max_delay,
         ports: Ports::Any,
         log: "warn".into(),
-        raft_data: data_in(Mode::Raft),
-        quorum_data: data_in(Mode::Quorum),
+        mode,
+        data: data.map(|directory| directory.path().to_owned()),
         quiet: true,
         secrets,
         env: Vec::new(),
@@ -150,7 +149,7 @@ async fn measure_all(
     let quorums = args.quorums_of(nodes.followers.len()).map_err(CliError::Usage)?;
     // A report is passed around, so it must not hold the token.
     let shown = |word: &str| match args.identity.token.as_deref().filter(|token| !token.is_empty()) {
-        Some(token) if word.strip_prefix("--token=").unwrap_or(word) == token => word.replace(token, "TOKEN"),
+        Some(token) if word.trim_prefix("--token=") == token => word.replace(token, "TOKEN"),
         _ => shell_word(word),
     };
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| shown(&word.to_string_lossy())).collect();

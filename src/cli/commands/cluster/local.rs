@@ -31,7 +31,7 @@ use crate::cli::process::notify::NOTIFY_SOCKET;
 use crate::config::{
     NO_DIRECTORY, SETTINGS, check_name, format_duration, format_size, memory_of_each, variables,
 };
-use crate::mode::Durability;
+use crate::mode::{Durability, Mode};
 use crate::security::random_hex;
 use crate::wire::{Credentials, HttpClient, PeerUrl};
 
@@ -66,11 +66,10 @@ pub(crate) struct ClusterOptions {
     pub log: String,
     /// Keeps the nodes' logs to oneself.
     pub quiet: bool,
-    /// Raft mode, with a folder of data for each node below this one; `None` is quorum mode. What quorum mode alone has is then
-    /// not used, and the leader that is spoken of is the node that forms the cluster.
-    pub raft_data: Option<PathBuf>,
-    /// Quorum mode, with a directory for each node below this one; `None` keeps everything in memory.
-    pub quorum_data: Option<PathBuf>,
+    /// Raft mode ignores the delays, and its "leader" is the node that forms the cluster.
+    pub mode: Mode,
+    /// The directory with a subdirectory for each node. `None` keeps the data in memory, as only quorum mode can.
+    pub data: Option<PathBuf>,
     /// TLS everywhere, and tokens.
     pub secrets: Option<Secrets>,
     /// More settings for every node; they win over those made from the fields above.
@@ -177,10 +176,10 @@ impl LocalCluster {
             readers: JoinSet::new(),
         };
         for (nth, (url, port)) in urls.iter().zip(ports).enumerate() {
-            let id = match (&options.raft_data, nth) {
-                (Some(_), nth) => format!("node{}", nth + 1),
-                (None, 0) => "leader".to_owned(),
-                (None, nth) => format!("follower{nth}"),
+            let id = match (options.mode, nth) {
+                (Mode::Raft, nth) => format!("node{}", nth + 1),
+                (Mode::Quorum, 0) => "leader".to_owned(),
+                (Mode::Quorum, nth) => format!("follower{nth}"),
             };
             let env = cluster.environment(options, nth == 0, &id, *port);
             let node = cluster.spawn(id, url.clone(), env)?;
@@ -211,12 +210,12 @@ impl LocalCluster {
             // Each would otherwise count on all of the machine's memory.
             ("MAX_MEMORY_BYTES", format_size(memory_of_each(options.followers + 1))),
         ];
-        match options.raft_data.as_ref().or(options.quorum_data.as_ref()) {
+        match &options.data {
             Some(data) => env.push(("DATA_DIR", data.join(id).to_string_lossy().into_owned())),
             None => env
                 .extend([("DATA_DIR", NO_DIRECTORY.into()), ("DURABILITY", Durability::Memory.to_string())]),
         }
-        if options.raft_data.is_some() {
+        if options.mode == Mode::Raft {
             let others: Vec<&str> = self.followers.iter().map(PeerUrl::as_str).collect();
             // The first one forms the cluster, if there is no data yet; the rest ask it to let them join.
             let peers = format!("{},{}", self.leader, others.join(","));

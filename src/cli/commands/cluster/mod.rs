@@ -157,8 +157,8 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         min_delay: args.min_delay.unwrap_or(Duration::from_micros(100)),
         max_delay: args.max_delay.unwrap_or(Duration::from_millis(1)),
         ports,
-        raft_data: is_raft.then(|| data.clone()),
-        quorum_data: (!is_raft).then(|| data.clone()),
+        mode: args.mode,
+        data: Some(data.clone()),
         log: args.log,
         quiet: false,
         secrets: None,
@@ -252,7 +252,7 @@ impl Temporary {
 }
 
 fn check(options: &ClusterOptions) -> Result<(), String> {
-    if options.raft_data.is_some() {
+    if options.mode == Mode::Raft {
         return match options.followers {
             FOLLOWERS_MAX.. => Err(format!("--nodes {}: at most {FOLLOWERS_MAX}", options.followers + 1)),
             followers if options.write_quorum > followers => Err(format!(
@@ -313,12 +313,12 @@ fn announcement(
         curl = r#"curl --cacert "$QUORATE_CA" --oauth2-bearer "$QUORATE_TOKEN""#;
     }
     let nodes = options.followers + 1;
-    let promise = match options.raft_data {
-        Some(_) => {
+    let promise = match options.mode {
+        Mode::Raft => {
             let members = options.write_quorum.max(nodes / 2) + 1;
             format!("a write is acknowledged once {members} of {nodes} members have it on disk")
         }
-        None => {
+        Mode::Quorum => {
             let place = if durability == Some(Durability::Memory) { "in memory" } else { "on disk" };
             let (quorum, followers) = (options.write_quorum, options.followers);
             format!("a write is acknowledged by {quorum} of {followers} followers once they have it {place}")
@@ -369,8 +369,8 @@ mod tests {
             min_delay: Duration::ZERO,
             max_delay: Duration::ZERO,
             ports: Ports::Any,
-            raft_data: None,
-            quorum_data: None,
+            mode: Mode::Quorum,
+            data: None,
             log: "info".into(),
             quiet: true,
             secrets: None,
@@ -416,7 +416,7 @@ mod tests {
             assert!(check(&wrong).is_err(), "{wrong:?}");
         }
         assert!(check(&ClusterOptions { ports: Ports::From(65_530), ..options() }).is_ok());
-        let raft = || ClusterOptions { raft_data: Some("x".into()), followers: 4, ..options() };
+        let raft = || ClusterOptions { mode: Mode::Raft, followers: 4, ..options() };
         assert!(check(&raft()).is_ok());
         assert!(check(&ClusterOptions { write_quorum: 5, ..raft() }).is_err());
         assert!(check(&ClusterOptions { followers: FOLLOWERS_MAX, ..raft() }).is_err());
