@@ -57,8 +57,7 @@ pub use calibration::{Calibration, Coverage, Measured, MeasuredStaleness};
 pub(crate) use disk::DiskLatency;
 pub(crate) use outlook::{Outlook, outlook};
 pub(crate) use recommend::needs::{Needs, advise};
-pub(crate) use recommend::recommend_on_disk;
-pub use recommend::{Candidate, Recommendation, Slo, recommend};
+pub(crate) use recommend::{Recommendation, recommend};
 pub(crate) use staleness::expected_of_probe;
 pub use what_if::WhatIf;
 

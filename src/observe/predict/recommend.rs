@@ -19,7 +19,7 @@ use crate::observe::rows::Row;
 
 /// Limits that a quorum has to meet.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Slo {
+pub(crate) struct Slo {
     /// The share of reads (0 to 1) that may be stale.
     pub max_stale: f64,
     /// The time after the answer to the write at which they are made.
@@ -32,7 +32,7 @@ pub struct Slo {
 
 /// The smallest quorum that meets an [`Slo`], as `GET /predict/recommend` gives it.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-pub struct Recommendation {
+pub(crate) struct Recommendation {
     /// The recommended quorum; `None` if no quorum meets the request.
     #[schema(value_type = Option<u64>, required = true)]
     pub quorum: Option<usize>,
@@ -45,7 +45,7 @@ pub struct Recommendation {
 
 /// A quorum that was considered.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     /// The followers that a write waits for.
     pub quorum: usize,
     /// The latency at the leader that 99 % of the writes do not exceed; `None` if infinite, or if the rows do not carry it.
@@ -61,12 +61,9 @@ pub struct Candidate {
 /// Finds the smallest quorum that meets `slo`. Quorums below `write_quorum` survive fewer losses than the cluster promises,
 /// so they are chosen only if `below` is set. The reason speaks of them in any case. In raft mode a quorum below the majority
 /// is never chosen: the write would wait for the majority all the same.
-pub fn recommend(rows: &[Arc<Row>], slo: &Slo, write_quorum: usize, below: bool) -> Recommendation {
-    recommend_on_disk(rows, &[], slo, write_quorum, below)
-}
-
-/// Does what [`recommend`] does, for writes that also wait for fsyncs like those of `timed`.
-pub(crate) fn recommend_on_disk(
+///
+/// The writes also wait for fsyncs like those of `timed`, if it has any.
+pub(crate) fn recommend(
     rows: &[Arc<Row>],
     timed: &[TimedWrite],
     slo: &Slo,
@@ -179,7 +176,7 @@ mod tests {
     /// With the simulated rows, p99 goes from 0.85 ms (quorum 1) to 1.35 ms (5), and stale reads from 74 % to none.
     fn answer(max_stale: f64, p99_ms: f64, write_quorum: usize, below: bool) -> Recommendation {
         let slo = Slo { max_stale, t_ms: 0.0, r: 1, p99_ms };
-        recommend(&rows(&SimulatedLoad::new(8), 4000, 1), &slo, write_quorum, below)
+        recommend(&rows(&SimulatedLoad::new(8), 4000, 1), &[], &slo, write_quorum, below)
     }
 
     #[test]
@@ -201,7 +198,7 @@ mod tests {
         let timed = vec![TimedWrite { synced_us: vec![7_000; 5], ..TimedWrite::default() }; 50];
         for (p99_ms, quorum) in [(1.25, None), (8.0, Some(3))] {
             let slo = Slo { max_stale: 0.4, t_ms: 0.0, r: 1, p99_ms };
-            let choice = recommend_on_disk(&rows, &timed, &slo, 1, false);
+            let choice = recommend(&rows, &timed, &slo, 1, false);
             assert_eq!(choice.quorum, quorum, "{}", choice.why);
             assert!(choice.why.contains("at most 7 ms"), "{}", choice.why);
             assert!(choice.why.contains("measured for durability=disk"), "{}", choice.why);
@@ -249,7 +246,7 @@ mod tests {
             Arc::new(Row { mode: Mode::Raft, commit_us: row.kth_ack_us(3), ..Row::clone(row) })
         };
         let rows: Vec<_> = rows(&SimulatedLoad::new(8), 4000, 1).iter().map(in_raft).collect();
-        let ask = |p99_ms| recommend(&rows, &Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms }, 4, true);
+        let ask = |p99_ms| recommend(&rows, &[], &Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms }, 4, true);
         assert_eq!((ask(9.0).quorum, ask(9.0).candidates[0].quorum), (Some(3), 3));
         assert!(ask(0.1).why.contains("None is fast enough: even with 3, "), "{}", ask(0.1).why);
     }
@@ -257,7 +254,7 @@ mod tests {
     #[test]
     fn too_few_rows_recommend_nothing() {
         let slo = Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms: 9.0 };
-        let answer = recommend(&rows(&SimulatedLoad::new(1), 50, 1), &slo, 1, false);
+        let answer = recommend(&rows(&SimulatedLoad::new(1), 50, 1), &[], &slo, 1, false);
         assert_eq!((answer.quorum, answer.candidates), (None, Vec::new()));
         assert_eq!(answer.why, "50 writes have been recorded, and 200 are needed.");
     }

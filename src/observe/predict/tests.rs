@@ -3,6 +3,7 @@
 use fastrand::Rng;
 use proptest::prelude::*;
 
+use super::recommend::Slo;
 use super::simulation::{SimulatedLoad, recorded, rows};
 use super::*;
 use crate::mode::Mode;
@@ -292,6 +293,6 @@ proptest! {
             prop_assert!(0.0 <= band.low && band.low <= band.high.unwrap_or(f64::MAX), "{band:?}");
         }
         prop_assert!(expected_of_probe(&rows, r, "f1", t_ms).is_none_or(|share| (0.0..=1.0).contains(&share)));
-        recommend(&rows, &Slo { max_stale: 0.1, t_ms, r, p99_ms: t_ms }, r, false);
+        recommend(&rows, &[], &Slo { max_stale: 0.1, t_ms, r, p99_ms: t_ms }, r, false);
     }
 }

@@ -23,9 +23,10 @@ use crate::http::extract::NoBody;
 use crate::http::openapi::errors::PredictErrors;
 use crate::http::turns::whole_turn;
 use crate::mode::Durability;
+use crate::observe;
 use crate::observe::fsyncs::TimedWrite;
 use crate::observe::predict::{
-    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook, recommend_on_disk,
+    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook,
 };
 use crate::observe::rows::encode_with_cycle;
 use crate::replication::Replication;
@@ -257,7 +258,7 @@ pub(crate) async fn recommend(
     let timed = awaited_fsyncs(&api);
     let (content, eligible) = aside(move || {
         if !is_by_failures {
-            return (recommend_on_disk(&rows, &timed, &needs.slo(), write_quorum, below), None);
+            return (observe::predict::recommend(&rows, &timed, &needs.slo(), write_quorum, below), None);
         }
         let advice = advise(&rows, &timed, &needs, mode, followers);
         (advice.choice, Some(advice.eligible))
