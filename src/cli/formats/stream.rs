@@ -38,19 +38,12 @@ pub(super) fn each_text<R: Read>(
 fn describe(error: &serde_json::Error) -> String {
     match error {
         _ if error.is_eof() => format!("it is cut off: {error}"),
-        _ if error.is_syntax() => {
-            let advice = if lacks_quoted_name(error) { ". For YAML, add --tree --format yaml" } else { "" };
-            format!(
-                "it is not strict JSON in UTF-8, without comments, trailing commas or NaN: {error}{advice}"
-            )
-        }
+        _ if error.is_syntax() => format!(
+            "it is not strict JSON in UTF-8, without comments, trailing commas or NaN: {error}. \
+             For YAML, add --tree --format yaml"
+        ),
         _ => error.to_string(),
     }
-}
-
-/// Returns true if an object has something else where a name belongs. `serde_json` has no code for that.
-pub(super) fn lacks_quoted_name(error: &serde_json::Error) -> bool {
-    error.to_string().starts_with("key must be a string")
 }
 
 /// The bytes of a JSON string in padded base64, at the start of `json`.

@@ -18,12 +18,12 @@ pub(in crate::cli) enum TreeError {
     NotText,
     #[error("--tree takes only --format json, yaml or toml")]
     FlatFormat,
-    #[error("it is not one document of strict JSON, without comments or NaN: {0}")]
+    #[error(
+        "it is not one document of strict JSON, without comments or NaN: {0}. For YAML, add --format yaml"
+    )]
     Json(#[from] serde_json::Error),
     #[error("strict JSON allows no trailing comma before a closing bracket: remove the comma")]
     TrailingComma,
-    #[error("in JSON a name needs double quotes. If this is YAML, add --format yaml")]
-    UnquotedName,
     #[error("a name begins with the space U+{:04X}: indent with ordinary spaces, or put the name in quotes", u32::from(*.0))]
     OddSpace(char),
     #[error("it has more than {} KiB, the limit for TOML: convert it to JSON or YAML", TOML_BYTES_MAX >> 10)]

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{TREE_BYTES_MAX, TREE_DEPTH_MAX, TreeError};
 use crate::cli::formats::Notes;
-use crate::cli::formats::stream::{Entries, lacks_quoted_name};
+use crate::cli::formats::stream::Entries;
 use crate::cli::formats::values::is_nested;
 
 /// Returns the key and the JSON of each leaf. With `flattens`, a list is a map whose names are 0, 1 and so on.
@@ -28,7 +28,7 @@ pub(super) fn leaves(
     Ok(walk.leaves)
 }
 
-/// Names the two mistakes for which the parser's own words mislead.
+/// Points out a trailing comma, for which the parser's own words mislead.
 fn explain(json: &str, error: serde_json::Error) -> TreeError {
     let lines_before: usize =
         json.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
@@ -37,7 +37,6 @@ fn explain(json: &str, error: serde_json::Error) -> TreeError {
         [before @ .., b'}' | b']'] if before.trim_ascii_end().ends_with(b",") => {
             TreeError::TrailingComma.at_offset(before, before.trim_ascii_end().len())
         }
-        _ if lacks_quoted_name(&error) => TreeError::UnquotedName.at_line(error.line()),
         _ => error.into(),
     }
 }
