@@ -54,7 +54,7 @@ impl PeerUrl {
 
     /// `host:port`: where to connect to.
     pub fn authority(&self) -> &str {
-        self.0.strip_prefix("http://").unwrap_or(&self.0)
+        self.0.trim_prefix("http://")
     }
 
     /// The host, without the brackets of an IPv6 address.

@@ -62,8 +62,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Reads a duration as Go does, for Consul's clients: they send fractions finer than a nanosecond, and must be able to read what they get back.
 pub(crate) fn parse_go_duration(text: &str) -> Result<Duration, String> {
-    let (mut rest, mut total) =
-        (if text == "0" { "0s" } else { text.strip_prefix('+').unwrap_or(text) }, 0.0);
+    let mut rest = if text == "0" { "0s" } else { text.trim_prefix('+') };
+    let mut total = 0.0;
     let is_of_number = |c: char| c.is_ascii_digit() || c == '.';
     loop {
         let (number, after) = rest.split_at(rest.find(|c| !is_of_number(c)).unwrap_or(rest.len()));

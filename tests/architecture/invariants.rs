@@ -44,7 +44,7 @@ fn shown(source: &str) -> Vec<String> {
     let (mut found, mut ids) = (Vec::new(), Vec::new());
     let (mut is_test, mut is_ignored) = (false, false);
     for line in source.lines().map(str::trim_start) {
-        if let Some(shown) = line.strip_prefix("/// Shows ").and_then(|line| line.strip_suffix('.')) {
+        if let Some(shown) = line.strip_circumfix("/// Shows ", '.') {
             ids = shown.split(", ").filter(|id| is_invariant(id)).collect();
         } else if line.starts_with("#[") {
             is_test |= line == "#[test]" || line.starts_with("#[tokio::test");

@@ -24,7 +24,7 @@ fn check_environment(file: &str, known: &[&str]) -> Vec<String> {
     assert!(!named.is_empty(), "no variable is given");
     named
         .into_iter()
-        .filter(|name| !known.contains(&name.strip_suffix("_IF_UNSET").unwrap_or(name)))
+        .filter(|name| !known.contains(&name.trim_suffix("_IF_UNSET")))
         .map(|name| format!("{name} is no setting"))
         .collect()
 }

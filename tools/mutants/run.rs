@@ -267,7 +267,7 @@ impl Bench {
         let is_success = wait(&mut child, limit);
         let output = fs::read_to_string(&log).unwrap_or_default();
         let with = |end: &str| -> Vec<String> {
-            let tests = output.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(end));
+            let tests = output.lines().filter_map(|line| line.strip_circumfix("test ", end));
             tests.map(|test| format!("{target}::{test}")).collect()
         };
         let (passed, mut failed) = (with(" ... ok").len(), with(" ... FAILED"));

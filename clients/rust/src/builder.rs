@@ -193,15 +193,10 @@ fn variable(name: &str) -> Option<String> {
 
 /// Parses a file in UTF-8, or in UTF-16 as PowerShell writes it. The error names the file, and never quotes it.
 fn read<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, String> {
-    let text = std::fs::read(path).map(|bytes| {
-        let utf16 = |unit: fn([u8; 2]) -> u16| {
-            String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks::<2>().0.iter().copied().map(unit)))
-        };
-        match bytes[..] {
-            [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-            [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-            _ => String::from_utf8_lossy_owned(bytes),
-        }
+    let text = std::fs::read(path).map(|bytes| match bytes[..] {
+        [0xff, 0xfe, ..] => String::from_utf16le_lossy(&bytes),
+        [0xfe, 0xff, ..] => String::from_utf16be_lossy(&bytes),
+        _ => String::from_utf8_lossy_owned(bytes),
     });
     text.map_err(|error| error.to_string())
         .and_then(|text| parse(&text))

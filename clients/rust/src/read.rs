@@ -1,6 +1,7 @@
 //! Reads and listings.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::mem::DropGuard;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -14,17 +15,6 @@ use crate::{BoxFuture, Client, Entry, Error, Result};
 /// After an empty start, nodes hold a read back for a `min_version` that may never come, and for longer than many callers wait. So a read
 /// that takes this long, or follows one that had no response, also asks whether the cluster still has that version.
 const DOUBT_AFTER: Duration = Duration::from_millis(600);
-
-/// Sets its flag when it is dropped.
-struct Doubt<'a>(Option<&'a AtomicBool>);
-
-impl Drop for Doubt<'_> {
-    fn drop(&mut self) {
-        if let Some(flag) = self.0 {
-            flag.store(true, Ordering::Relaxed);
-        }
-    }
-}
 
 /// What a read reflects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,7 +110,7 @@ impl Client {
         let request = || NodeRequest::Get { path, query: query.clone().with("min_version", min_version()) };
         // Set again if this read fails or is dropped.
         let was_in_doubt = self.is_in_doubt.swap(false, Ordering::Relaxed);
-        let mut doubt = Doubt(Some(&self.is_in_doubt));
+        let doubt = DropGuard::new(&self.is_in_doubt, |flag| flag.store(true, Ordering::Relaxed));
         let went_back = async {
             let asked = min_version()?;
             if !was_in_doubt {
@@ -136,7 +126,9 @@ impl Client {
             done = reader.call_at_once(deadline, request) => done,
             Some(()) = went_back => reader.call_at_once(deadline, request).await,
         };
-        doubt.0.take_if(|_| !done.as_ref().is_err_and(Error::is_transient));
+        if !done.as_ref().is_err_and(Error::is_transient) {
+            DropGuard::dismiss(doubt);
+        }
         done
     }
 }

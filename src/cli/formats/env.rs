@@ -120,7 +120,7 @@ pub(super) fn assignment(line: &str) -> Option<(&str, &str)> {
 
 /// The name of a variable that stands alone. An indented one is more likely YAML, or the rest of a value.
 fn variable(text: &str) -> Option<&str> {
-    let name = without_comment(text.strip_prefix("export ").unwrap_or(text)).trim_end();
+    let name = without_comment(text.trim_prefix("export ")).trim_end();
     let is_name = name.starts_with(|c: char| c.is_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c));
     is_name.then_some(name)

@@ -178,11 +178,8 @@ struct WithGap<'a> {
 
 impl Formatter for WithGap<'_> {
     fn write_byte_array<W: io::Write + ?Sized>(&mut self, writer: &mut W, json: &[u8]) -> io::Result<()> {
-        if !self.value.as_ptr_range().contains(&json.as_ptr()) {
-            return writer.write_all(json);
-        }
-        let start = json.as_ptr().addr() - self.value.as_ptr().addr();
-        *self.shared = start..start + json.len();
+        let Some(range) = self.value.subslice_range(json) else { return writer.write_all(json) };
+        *self.shared = range.into();
         writer.write_all(&[GAP])
     }
 }

@@ -68,7 +68,7 @@ impl Caller {
     /// Returns true if it may use this key, and so every key that begins with it.
     pub(crate) fn sees(&self, key: &str) -> bool {
         // The queue of a lock goes with the lock's key.
-        let key = key.strip_prefix(QUEUE_PREFIX).unwrap_or(key);
+        let key = key.trim_prefix(QUEUE_PREFIX);
         self.prefixes().is_none_or(|prefixes| prefixes.iter().any(|prefix| key.starts_with(prefix)))
     }
 

@@ -70,7 +70,7 @@ pub fn parse_url(scheme: &str, rest: &str) -> Result<Url, String> {
 /// The text inside one pair of quotes. `docker run --env-file` and compose's lists keep them, unlike a shell.
 pub fn unquote(text: &str) -> Option<&str> {
     [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')].into_iter().find_map(|(open, close)| {
-        let inner = text.trim().strip_prefix(open)?.strip_suffix(close)?;
+        let inner = text.trim().strip_circumfix(open, close)?;
         (!inner.contains([open, close])).then_some(inner)
     })
 }

@@ -43,7 +43,7 @@ pub(in crate::cli) fn write(
             notes.add("the JSON has several lines, which import --tree joins", &key);
         }
 
-        let path = key.strip_prefix(prefix).unwrap_or(&key);
+        let path = key.trim_prefix(prefix);
         bytes += path.len() + value.get().len();
         insert(&mut top, prefix, path, value).map_err(|error| error.at_key(&key))?;
     }

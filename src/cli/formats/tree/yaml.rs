@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
 
     /// Types a scalar as YAML 1.2 does, except that a number must be spelled as in JSON.
     fn plain(&mut self, text: &str) -> Result<String, TreeError> {
-        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let unsigned = text.trim_prefix(['+', '-']);
         if matches!(unsigned, ".inf" | ".Inf" | ".INF" | ".nan" | ".NaN" | ".NAN") {
             return Err(TreeError::Number);
         }

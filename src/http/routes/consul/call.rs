@@ -113,7 +113,7 @@ impl Call {
 
     /// The body, with the names of its fields in lower case. `null` is the default.
     pub(super) fn fields<T: DeserializeOwned + Default>(&self) -> Result<T, ApiError> {
-        let json = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.body);
+        let json = self.body.trim_prefix("\u{feff}".as_bytes());
         let unreadable = |error| format!("the body cannot be read: {error}");
         let fields = normalized(serde_json::from_slice(json).map_err(unreadable)?)?;
         Ok(serde_json::from_value::<Option<T>>(fields).map_err(unreadable)?.unwrap_or_default())

@@ -54,7 +54,7 @@ impl Call {
         }
         // `app/$UNSET/` must not become all of `app/`, nor `app/$UNSET/db` another tree. A leading slash is a habit.
         let path = head.uri.path();
-        let key = path.strip_prefix("/v1/kv").unwrap_or(path).trim_start_matches('/');
+        let key = path.trim_prefix("/v1/kv").trim_start_matches('/');
         let has_gap = key.contains("//") || path.ends_with("//");
         let would_widen = head.method == Method::DELETE && parameters.has("recurse") && has_gap;
         // A caller learns nothing about the trees of others.

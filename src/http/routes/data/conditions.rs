@@ -138,7 +138,7 @@ fn parse_tags(text: &str) -> Option<Vec<Tag>> {
     }
     let tag = |tag: &str| {
         let tag = tag.trim();
-        let tag = tag.strip_prefix("W/").unwrap_or(tag).strip_prefix('"')?.strip_suffix('"')?;
+        let tag = tag.trim_prefix("W/").strip_circumfix('"', '"')?;
         let split = |form: Form| Some((tag.strip_suffix(form.suffix())?, form));
         let (version, form) = [Form::Text, Form::Bytes, Form::Json].into_iter().find_map(split)?;
         let is_version = !version.is_empty() && version.bytes().all(|byte| byte.is_ascii_digit());

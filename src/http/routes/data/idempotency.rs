@@ -88,7 +88,7 @@ pub(crate) async fn transact_once(api: &Api, request: Request) -> Result<Written
 /// Escapes stay in the name, as they do in the records of 2e27b1b. A string has only one spelling, so equal strings have equal names.
 fn parse_name(text: &str) -> Option<&str> {
     let text = text.trim();
-    let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    let quoted = text.strip_circumfix('"', '"');
     let name = quoted.unwrap_or(text);
     let is_valid = name.bytes().all(|byte| byte.is_ascii_graphic()) || quoted.is_some_and(is_string_content);
     (is_valid && (1..=NAME_CHARS_MAX).contains(&name.len())).then_some(name)
