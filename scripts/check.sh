@@ -21,16 +21,16 @@ export PROPTEST_DISABLE_FAILURE_PERSISTENCE=true
 part_format() { cargo fmt --all --check; }
 
 part_clippy() {
-  cargo clippy --locked --workspace --all-targets -- -D warnings
+  CARGO_BUILD_WARNINGS=deny cargo clippy --locked --workspace --all-targets
   # Without `bench`, and without the `internals` that the other members turn on.
-  cargo clippy --locked --no-default-features -- -D warnings
+  CARGO_BUILD_WARNINGS=deny cargo clippy --locked --no-default-features
 }
 
 part_unit() { cargo test --locked --no-fail-fast --lib; }
 
 part_test() { cargo test --locked --no-fail-fast; }
 
-part_doc() { RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --document-private-items; }
+part_doc() { CARGO_BUILD_WARNINGS=deny cargo doc --locked --no-deps --document-private-items; }
 
 gates=(format clippy unit test doc)
 left_out=(unit)

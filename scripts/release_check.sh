@@ -112,7 +112,7 @@ part_cluster_soak() {
 # quorate-client as packaged, with the oldest dependencies that it allows, and without aws-lc.
 part_crate() {
   # By itself, because the product turns its default features on.
-  cargo clippy --locked --package quorate-client --no-default-features -- -D warnings
+  CARGO_BUILD_WARNINGS=deny cargo clippy --locked --package quorate-client --no-default-features
   scripts/crate_test.sh
 }
 
