@@ -8,7 +8,6 @@
 
 pub(crate) mod action;
 pub(crate) mod bytes;
-mod disguised;
 pub(crate) mod draft;
 pub(super) mod increment;
 pub(crate) mod json_equality;

@@ -51,32 +51,7 @@ impl ForwardedAction {
 
     /// `None` unless it has exactly one.
     pub(crate) fn take_action(&mut self) -> Option<Action> {
-        let operation = self.operation.take().map(|proposal| proposal.into_action().decoded());
+        let operation = self.operation.take().map(Proposal::into_action);
         operation.xor(self.intent.take().map(Action::Intent))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::store::Transaction;
-
-    #[test]
-    fn intents_are_read_as_this_build_and_as_the_last_release_sends_them() {
-        for (value, intent) in [
-            (r#"{"delete_prefix":"a/"}"#, Intent::DeletePrefix { prefix: "a/".into(), retry: None }),
-            (r#"{"require_leases":2}"#, Intent::RequireLeases(2, Transaction::default())),
-        ] {
-            let disguised =
-                r#"{"operation":{"op":"txn","txn":{"if":[{"key":"","value":_}]}}}"#.replace('_', value);
-            let action = Action::from(intent);
-            let sent = serde_json::to_string(&ForwardedAction::new(&action)).unwrap();
-            for json in [disguised, sent] {
-                assert_eq!(
-                    serde_json::from_str::<ForwardedAction>(&json).unwrap().take_action().unwrap(),
-                    action
-                );
-            }
-        }
     }
 }
