@@ -54,7 +54,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    FollowersDown, "followers_down", Nowhere, "the nodes that the request needs are down, catching up, without a disk or too old; the message says which";
+    FollowersDown, "followers_down", Nowhere, "the nodes that the request needs are down, catching up or without a disk; the message says which";
     Recovering, "recovering", Nowhere, "the leader is starting; the message says what it waits for";
     Deposed, "deposed", Nowhere, "another leader has taken over, or was at work when this one started";
     Unsettled, "unsettled", Nowhere, "a condition fails on a version that too few followers hold yet; retry";

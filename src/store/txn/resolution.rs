@@ -62,14 +62,6 @@ impl Intent {
         if let Intent::KeepTtl(keys, _) = self { Some(keys) } else { None }
     }
 
-    pub(crate) fn increment(&self) -> Option<&Increment> {
-        match self {
-            Intent::KeepTtl(_, intent) => intent.increment(),
-            Intent::Increment(increment) => Some(increment),
-            _ => None,
-        }
-    }
-
     /// Bytes of its JSON, about.
     pub(crate) fn size_bytes(&self) -> usize {
         PART_OVERHEAD_BYTES

@@ -4,7 +4,8 @@
 //! round trip, and cannot go stale when another version starts at the same address.
 //!
 //! A node works with the release before it, and with no older one. A change that such a node ignores safely
-//! needs nothing here. One that it would misread needs a name in [`FEATURES`], which the sender checks first.
+//! needs nothing here. One that it would misread needs a name in [`FEATURES`], and a sender that looks for
+//! that name first. This build sends nothing of that kind.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,24 +23,9 @@ pub(crate) const OLDEST_PEER: &str = "0.11.0";
 /// The protocol of this build, and the only one that it accepts.
 const PROTOCOL: u32 = 3;
 
-/// What this build announces. A leader of [`OLDEST_PEER`] withholds writes from a node that lacks one of the
-/// first 13.
-const FEATURES: [&str; 14] = [
-    "ttl",
-    "transactions",
-    "idempotency",
-    "quorum_change",
-    "legacy_keys",
-    "removals",
-    "resolution",
-    "replicas",
-    "sessions",
-    "intents",
-    "unlisted_sessions",
-    "keep_ttl",
-    "late_writes",
-    "increment",
-];
+/// What this build announces. A raft member of [`OLDEST_PEER`] forwards an intent only to a leader that
+/// announces the feature for it.
+const FEATURES: [&str; 4] = ["resolution", "intents", "keep_ttl", "increment"];
 
 /// The version of a node, and what it understands. Unknown fields and features of newer builds are no error.
 ///
@@ -81,11 +67,6 @@ impl Build {
     /// Returns true if this program works with it.
     pub(in crate::wire) fn is_compatible(&self) -> bool {
         !self.is_too_old() && (self.protocol_min..=self.protocol).contains(&PROTOCOL)
-    }
-
-    /// Returns true if it announces that feature.
-    pub(crate) fn has(&self, feature: &str) -> bool {
-        self.features.contains(feature)
     }
 }
 

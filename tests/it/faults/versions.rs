@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate::wire::PeerPath;
-use serde_json::json;
 
 use crate::support::in_process::InProcess;
 use crate::support::members::Members;
@@ -178,25 +177,4 @@ fn no_write_is_forwarded_to_an_incompatible_leader() {
 
     disguises[leader].play(None);
     assert_eq!(node.write("", "k", 2), 1);
-}
-
-/// Shows V1.
-#[test]
-fn an_intent_is_forwarded_only_to_a_leader_that_announces_it() {
-    let proxies = Proxies::new();
-    let (mut members, disguises) = raft_cluster(&proxies);
-    let (leader, follower) = meet_anew(&mut members, &disguises, AS_PEER);
-    let node = &members.nodes[follower];
-    node.wait_ready();
-    node.write("", "plain", 1);
-    let delete = || node.post("/delete_prefix", &json!({"prefix": "plain"})).unwrap();
-
-    let rejected = delete();
-    assert!(
-        rejected.status == 503 && rejected.body.to_string().contains("`resolution` on the leader"),
-        "{rejected:?}"
-    );
-
-    disguises[leader].play(None);
-    assert_eq!(delete().ok()["deleted"], 1);
 }

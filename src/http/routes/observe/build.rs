@@ -14,7 +14,7 @@ pub(crate) struct BuildResponse {
     protocol: u32,
     /// The oldest protocol that it works with.
     protocol_min: u32,
-    /// The features that the node supports. A leader uses one only if every node has it.
+    /// The features that the node supports. Other nodes may look for one before they send what needs it.
     features: Vec<String>,
 }
 

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 
 use super::arrival::Arrival;
 use super::batch::{Attempted, InFlight, Pending, last_deadline};
-use super::features::fit_for_leader;
 use super::origin::Origin;
 use crate::replication::outcome::{Unavailable, WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
@@ -69,7 +68,7 @@ impl Answered {
     }
 }
 
-/// Sends the leader those writes of a batch that its release can read. Returns what has no known outcome.
+/// Sends a batch to the leader. Returns what has no known outcome.
 pub(super) async fn forward(
     cluster: &Cluster,
     origin: &Origin,
@@ -77,8 +76,7 @@ pub(super) async fn forward(
     batch: Vec<InFlight>,
     calls: &mut Calls,
 ) -> Attempted {
-    let (batch, held) = fit_for_leader(cluster, &leader.url, batch).await;
-    let Some(deadline) = last_deadline(&batch) else { return Attempted::nothing(held) };
+    let Some(deadline) = last_deadline(&batch) else { return Attempted::default() };
     let remaining = deadline - Instant::now();
 
     // At most a quarter is reserved: shortly before the deadline, the full reserve would leave the leader no time.
@@ -99,9 +97,7 @@ pub(super) async fn forward(
         Answered { attempt, sent, reply }
     }));
 
-    let mut attempted = await_response(cluster, &leader, batch, calls, attempt, remaining).await;
-    attempted.left.extend(held);
-    attempted
+    await_response(cluster, &leader, batch, calls, attempt, remaining).await
 }
 
 /// The writes as a message has them. A sequence is left out if it follows the one before.

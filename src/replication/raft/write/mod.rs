@@ -32,8 +32,7 @@
 //!    Each attempt is a message with a new number. A leader takes a number once ([`Attempts`]), or a copy that the
 //!    network has delayed could store a write whose client was told that nothing was stored.
 //! 5. *Checked before it is appended.* What is in the log is applied everywhere. So the leader ([`proposing`]) first
-//!    checks the age of an idempotent write ([`arrival`]), the members' [`features`], the quorum, and the store's
-//!    [`capacity`].
+//!    checks the age of an idempotent write ([`arrival`]), the quorum, and the store's [`capacity`].
 //! 6. *Order.* No batch leaves while an earlier one looks for a leader ([`batching`]). The writes that a follower
 //!    forwards with a quorum of their own are outside of this order.
 //!
@@ -45,7 +44,6 @@ mod batch;
 mod batching;
 pub(crate) mod capacity;
 mod delivery;
-mod features;
 mod forwarding;
 mod origin;
 mod proposing;

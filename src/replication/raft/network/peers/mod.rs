@@ -65,7 +65,7 @@ pub(crate) struct Peers {
     pub addresses: AddressBook,
     /// The time that the answer to a message may take.
     pub rpc_timeout: Duration,
-    /// The versions of the other members, and the features in use.
+    /// The versions of the other members.
     pub versions: Versions,
     /// This node's part in the comparison of state hashes.
     pub hash_check: HashCheck,
