@@ -365,7 +365,7 @@ impl Peer {
     ) -> Result<RawResponse, Broken> {
         let part_bytes = self.part_bytes.load(Ordering::Relaxed);
         let sent_bytes = body.len().min(part_bytes);
-        let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer(path);
+        let is_offer = fits_stream && body.len() <= part_bytes && self.streams.may_offer();
         let response = if body.len() > part_bytes {
             self.post_parts((path, scheme), body, part_bytes, progress).await?
         } else {

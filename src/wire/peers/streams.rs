@@ -1,6 +1,5 @@
 //! The sender's streams to one peer, and when it offers another one.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,9 +32,8 @@ pub(super) struct Stream {
 pub(super) struct Streams {
     #[expect(clippy::vec_box, reason = "each exchange takes one out and puts it back")]
     idle: Mutex<Vec<Box<Stream>>>,
-    /// The time and the pause of each route's last offer, unless its stream has worked since. A peer may take
-    /// streams on only some routes.
-    offers: Mutex<BTreeMap<PeerPath, (Instant, Duration)>>,
+    /// The time and the pause of the last offer, unless a stream has worked since.
+    offer: Mutex<Option<(Instant, Duration)>>,
     /// Counts the calls of [`Streams::close`]. A stream of an earlier generation is not kept.
     generation: AtomicU64,
 }
@@ -53,20 +51,20 @@ impl Streams {
     }
 
     /// Returns true if a POST may offer a stream now, and counts it as an offer.
-    pub(super) fn may_offer(&self, path: PeerPath) -> bool {
-        let mut offers = self.offers.lock();
-        let offer = offers.get(&path);
-        if offer.is_some_and(|(at, pause)| at.elapsed() < *pause) {
+    pub(super) fn may_offer(&self) -> bool {
+        let mut offer = self.offer.lock();
+        if offer.is_some_and(|(at, pause)| at.elapsed() < pause) {
             return false;
         }
-        let pause = offer.map_or(OFFER_PAUSE_MIN, |(_, pause)| (*pause * 2).min(OFFER_PAUSE_MAX));
-        offers.insert(path, (Instant::now(), pause));
+
+        let pause = offer.map_or(OFFER_PAUSE_MIN, |(_, pause)| (pause * 2).min(OFFER_PAUSE_MAX));
+        *offer = Some((Instant::now(), pause));
         true
     }
 
-    /// Lets the next POST of each route offer a stream.
+    /// Lets the next POST offer a stream.
     pub(super) fn reset_offers(&self) {
-        self.offers.lock().clear();
+        *self.offer.lock() = None;
     }
 
     pub(super) fn generation(&self) -> u64 {
@@ -85,7 +83,7 @@ impl Streams {
         let frames = PeerStream::new(response.upgrade().await?, FRAME_BYTES_MAX);
         let reply =
             self.reply(Box::new(Stream { path, frames, build, used_at: Instant::now(), generation })).await?;
-        self.offers.lock().remove(&path);
+        self.reset_offers();
         Ok(reply)
     }
 
