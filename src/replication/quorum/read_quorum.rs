@@ -85,12 +85,7 @@ pub(super) async fn read_quorum(
         // For R > F − W, nodes of an older epoch alone are not enough: a newer epoch serves only once W followers are
         // complete in it.
         match quorum_of(&replies, wanted) {
-            // Builds from before there was this id send 0.
-            Ok(quorum)
-                if quorum.iter().any(|reply| reply.follower_list != list && reply.follower_list != 0) =>
-            {
-                has_other_list = true;
-            }
+            Ok(quorum) if quorum.iter().any(|reply| reply.follower_list != list) => has_other_list = true,
             Ok(quorum) => {
                 return match newest(quorum.into_iter()) {
                     Some((version, value)) => Ok(Found { version, value: value.clone(), expires: false }),

@@ -394,7 +394,6 @@ pub(crate) struct PeekReply {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<Incarnation>,
     /// [`follower_list_id`] of that epoch.
-    #[serde(default)]
     pub follower_list: u64,
     /// Every version up to this one is held.
     pub applied_through: Version,

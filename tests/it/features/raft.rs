@@ -428,8 +428,14 @@ fn a_folder_of_another_cluster_is_refused_both_ways() {
     let url = "http://127.0.0.1:1";
     let start = json!({"number": 1, "id": 1});
     let join = |cluster_id: Value| {
-        let body =
-            json!({"cluster_id": cluster_id, "storage_id": 5, "node_id": "x", "url": url, "start": start});
+        let body = json!({
+            "cluster_id": cluster_id,
+            "storage_id": 5,
+            "node_id": "x",
+            "url": url,
+            "was_member": false,
+            "start": start,
+        });
         post_as_peer(two.nodes[0].addr(), "/raft/join", &body)
     };
     let health = one.nodes[0].health();

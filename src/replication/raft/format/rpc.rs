@@ -95,7 +95,6 @@ pub(crate) struct VoteRequest {
     #[serde(default, with = "values")]
     pub last_log_id: Option<LogId>,
     /// The leader asked for this election, so voters do not wait for its lease to end.
-    #[serde(default)]
     pub leadership_transfer: bool,
 }
 

@@ -267,7 +267,6 @@ pub(crate) struct JoinRequest {
     /// The address at which it is reached.
     pub url: String,
     /// It has voted in that cluster, so it cannot join again after it was removed.
-    #[serde(default)]
     pub was_member: bool,
     /// The sender's start.
     pub start: Start,
@@ -284,7 +283,6 @@ pub(crate) struct HelloRequest {
     /// The sender.
     pub from: Introduction,
     /// The sender only asks which node this is. The receiver then learns nothing about the sender.
-    #[serde(default)]
     pub is_probe: bool,
 }
 
@@ -294,7 +292,6 @@ pub(crate) struct HelloReply {
     /// The node that answers.
     pub from: Introduction,
     /// The addresses of members that it knows.
-    #[serde(default)]
     pub addresses: Vec<KnownAddress>,
 }
 
@@ -314,13 +311,11 @@ pub(crate) struct Introduction {
     #[serde(flatten)]
     pub at: Sender,
     /// Its uptime in milliseconds. Of two processes with one storage id, the one that was started later stops.
-    #[serde(default)]
     pub uptime_ms: u64,
     /// The condition on which it forms a cluster, if it may; only of a node that belongs to none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub willing: Option<Willing>,
     /// It is forming a cluster at this moment.
-    #[serde(default)]
     pub is_forming: bool,
     /// The nodes that have greeted it while they were forming one; only of a node that belongs to none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -374,7 +369,6 @@ pub(crate) struct JoinReply {
     /// The receiver leads and has accepted the request.
     pub is_accepted: bool,
     /// The node is a member, so the leader sends to it. Before that, it may wait for other nodes to be admitted.
-    #[serde(default)]
     pub is_next: bool,
     /// Why the leader does not let it vote yet, and what to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
