@@ -55,7 +55,6 @@ pub struct Health {
     /// Absent without certificates and tokens.
     pub security: Option<Security>,
     pub shared_settings: Option<BTreeMap<String, String>>,
-    pub ignored_settings: Vec<String>,
 }
 
 impl Health {

@@ -347,15 +347,6 @@ fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
         ("/health", |body| edit_json(body, |health| health["access"]["listens_on"] = "0.0.0.0:5000".into())),
         &[("access", "bad", "n0: anybody on the network")],
     );
-    // As a node of 0.10.0 reports a wrong setting.
-    with(
-        ("/health", |body| {
-            edit_json(body, |health| {
-                health["ignored_settings"] = json!(["LOG_FORMAT=pretty: it must be text"])
-            })
-        }),
-        &[("config", "warn", "n0: LOG_FORMAT=pretty")],
-    );
     // As in the compose files: peers use its name, and clients a port that is published on loopback.
     with(
         ("", |body| match body.starts_with('{') {

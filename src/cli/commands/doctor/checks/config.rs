@@ -40,13 +40,6 @@ pub(super) fn config(survey: &Survey) -> Check {
         }));
     }
 
-    // Only a node of 0.10.0 runs with a wrong setting. It would not come back from its upgrade.
-    let advice = "Correct or remove it before the upgrade: from 0.11.0 on, it stops the node's start.";
-    for (node, own) in survey.responses() {
-        let ignored = own.health.ignored_settings.iter();
-        findings.extend(ignored.map(|why| Finding::new(Level::Warn, why, advice).at(node.name())));
-    }
-
     let limits = survey.responses().map(|(node, own)| (own.details.store.max_bytes as f64, node.name()));
     let limits: Vec<(f64, &str)> = limits.collect();
     if limits.iter().any(|(one, _)| limits.iter().any(|(other, _)| *one > other * STORE_LIMIT_RATIO_MAX)) {
