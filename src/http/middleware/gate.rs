@@ -189,7 +189,7 @@ impl Respond for Gate {
     async fn respond(
         &self,
         mut request: Request,
-        Arrival { at, cycle, first_of, origin, departure, has_fragment }: Arrival,
+        Arrival { at, cycle, first_of, origin, departure }: Arrival,
     ) -> Response {
         let (api, method) = (&*self.api, request.method().clone());
         if api.consul_api {
@@ -211,10 +211,7 @@ impl Respond for Gate {
         let logged_sender = tracing::enabled!(Level::DEBUG).then(|| auth::principal(api, access, &request));
         let of_events = (route.is_some_and(|route| route.has_events) && method == Method::GET)
             .then(|| Box::new(request.headers().clone()));
-        let checked = match has_fragment {
-            true => Err(ApiError::invalid("the URL has a raw #; percent-encode it as %23")),
-            false => check_headers(&request),
-        };
+        let checked = check_headers(&request);
         // The first request identifies a peer or a client.
         let has_slot = match first_of.filter(|_| checked.is_ok()) {
             Some(connection) => {

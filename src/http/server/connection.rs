@@ -77,8 +77,6 @@ pub(crate) struct Arrival {
     pub origin: Origin,
     /// Tells that its sender has stopped sending.
     pub departure: Departure,
-    /// Its URL had a raw `#`, and is cut off there.
-    pub has_fragment: bool,
 }
 
 impl AsRef<SocketState> for Connection {
@@ -222,13 +220,10 @@ impl Connection {
         let first_of = previous_at.is_none().then(|| self.clone());
         let cycle = previous_at.map(|previous_at| at - previous_at);
         let version = request.version();
-        let has_fragment = self.socket.fragments.take_for(request.headers());
-        gate.respond(request, Arrival { at, cycle, first_of, origin, departure, has_fragment }).map(
-            move |response| {
-                watch.rest();
-                Ok(self.frame(response, version))
-            },
-        )
+        gate.respond(request, Arrival { at, cycle, first_of, origin, departure }).map(move |response| {
+            watch.rest();
+            Ok(self.frame(response, version))
+        })
     }
 
     /// Settles what concerns the connection in a response to a request of this version.

@@ -7,7 +7,6 @@
 
 pub(crate) mod connection;
 pub(crate) mod departure;
-mod fragments;
 mod idle;
 mod slots;
 mod socket;

@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::Bytes;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::SetOnce;
 
-use super::fragments::{FragmentCount, FragmentSearch};
 use super::timeouts::ConnectionWatch;
 use crate::http::turns::Work;
 use crate::observe::REPEATED;
@@ -32,7 +30,6 @@ const DISCARD_BYTES: usize = 8 << 10;
 /// What a socket shares with the service behind `hyper`.
 pub(super) struct SocketState {
     pub(super) watch: Arc<ConnectionWatch>,
-    pub(super) fragments: FragmentCount,
     is_upgraded: AtomicBool,
     /// The response has no end, and the connection carries no further request.
     is_endless: AtomicBool,
@@ -44,8 +41,8 @@ pub(super) struct SocketState {
 
 impl SocketState {
     pub(super) fn new(watch: Arc<ConnectionWatch>) -> SocketState {
-        let (fragments, is_upgraded, is_endless, is_waiting, end) = Default::default();
-        SocketState { watch, fragments, is_upgraded, is_endless, is_waiting, end }
+        let (is_upgraded, is_endless, is_waiting, end) = Default::default();
+        SocketState { watch, is_upgraded, is_endless, is_waiting, end }
     }
 
     /// What follows on the connection is not HTTP.
@@ -81,18 +78,13 @@ pub(super) struct Socket<Owner> {
     stream: Accepted,
     owner: Arc<Owner>,
     was_waiting: bool,
-    /// What was read but not handed over: the byte that arrived when the end of the stream was looked for,
-    /// since TLS has no way to peek, or all from the line break at which the search has stopped.
-    read_ahead: Bytes,
-    search: FragmentSearch,
-    /// The search has stopped at the first byte of `read_ahead`.
-    is_at_match: bool,
+    /// The byte that arrived when the end of the stream was looked for. TLS has no way to peek.
+    read_ahead: Option<u8>,
 }
 
 impl<Owner: AsRef<SocketState>> Socket<Owner> {
     pub(super) fn new(stream: Accepted, owner: Arc<Owner>) -> Socket<Owner> {
-        let (read_ahead, search) = Default::default();
-        Socket { stream, owner, was_waiting: false, read_ahead, search, is_at_match: false }
+        Socket { stream, owner, was_waiting: false, read_ahead: None }
     }
 
     fn state(&self) -> &SocketState {
@@ -116,27 +108,15 @@ impl<Owner: AsRef<SocketState>> Socket<Owner> {
         if self.state().is_endless.load(Ordering::Relaxed) {
             return self.poll_end(context).is_ready();
         }
-        if !self.read_ahead.is_empty() {
+        if self.read_ahead.is_some() {
             return false;
         }
 
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut buffer);
-        self.read_ahead = Bytes::copy_from_slice(buffer.filled());
-        read.is_ready() && self.read_ahead.is_empty()
-    }
-
-    /// Hands over what was read ahead, up to the next match.
-    fn replay(&mut self, buffer: &mut ReadBuf<'_>) {
-        if std::mem::take(&mut self.is_at_match) && !self.state().watch.has_open_request() {
-            self.state().fragments.add();
-        }
-
-        let available = self.read_ahead.len().min(buffer.remaining());
-        let found = self.search.find(&self.read_ahead[..available]);
-        self.is_at_match = found.is_some();
-        buffer.put_slice(&self.read_ahead.split_to(found.unwrap_or(available)));
+        self.read_ahead = buffer.filled().first().copied();
+        read.is_ready() && self.read_ahead.is_none()
     }
 
     /// Has the kernel break a quiet connection if its client vanishes while it waits.
@@ -162,25 +142,14 @@ impl<Owner: AsRef<SocketState>> AsyncRead for Socket<Owner> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        if self.read_ahead.is_empty() {
-            ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            // A peer's stream has its own timeouts, so its messages need not read the clock.
-            if self.state().is_upgraded.load(Ordering::Relaxed) {
-                return Poll::Ready(Ok(()));
-            }
-            if let Some(index) = self.search.find(&buffer.filled()[before..]) {
-                self.read_ahead = Bytes::copy_from_slice(&buffer.filled()[before + index..]);
-                self.is_at_match = true;
-                buffer.set_filled(before + index);
-            }
-        }
-        // An empty read would mean the end of the stream.
-        while buffer.filled().len() == before && buffer.remaining() > 0 && !self.read_ahead.is_empty() {
-            self.replay(buffer);
+        match self.read_ahead.take_if(|_| buffer.remaining() > 0) {
+            Some(byte) => buffer.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?,
         }
 
+        // A peer's stream has its own timeouts, so its messages need not read the clock.
         let new = &buffer.filled()[before..];
-        if !new.is_empty() {
+        if !new.is_empty() && !self.state().is_upgraded.load(Ordering::Relaxed) {
             self.state().watch.received(new);
         }
         Poll::Ready(Ok(()))

@@ -149,12 +149,6 @@ impl ConnectionWatch {
         self.phase.lock().is_receiving = false;
     }
 
-    /// Returns true if what `hyper` reads now can only be a body.
-    pub(super) fn has_open_request(&self) -> bool {
-        let phase = self.phase.lock();
-        phase.is_working || phase.is_receiving
-    }
-
     pub(crate) fn is_body_unread(&self) -> bool {
         self.phase.lock().is_body_unread
     }

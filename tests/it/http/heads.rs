@@ -130,9 +130,6 @@ async fn wrong_hosts_codings_and_expectations_get_a_json_error_and_are_closed() 
     let before = cluster.contents().await;
 
     for (request, status, error, words) in [
-        (get("/read?key=k#b HTTP/1.1\r\nhost: x"), 400, INVALID, "%23"),
-        (get("/read?key=k# HTTP/1.0"), 400, INVALID, "%23"),
-        ("DELETE /kv/k#a#b HTTP/1.1\nhost: x\nx: a#b HTTP/1.1\n\n".into(), 400, INVALID, "%23"),
         (get("/health HTTP/1.1"), 400, INVALID, "no host"),
         (get("/health HTTP/1.1\r\nhost: x\r\nHost: x"), 400, INVALID, "two host"),
         (get("/health HTTP/1.0\r\nhost: x\r\nHost: x"), 400, INVALID, "two host"),
@@ -159,33 +156,29 @@ async fn wrong_hosts_codings_and_expectations_get_a_json_error_and_are_closed() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_raw_hash_counts_only_in_the_url_however_the_bytes_arrive() {
+async fn a_raw_hash_ends_the_url() {
     let cluster = InProcess::start(1, 1).await;
-    let line = "GET /kv/k#b HTTP/1.1\r\n";
-    let value = line.repeat(3) + line.trim_end();
-    let put = format!("PUT /kv/k HTTP/1.1\r\nhost: x\r\nx: {line}content-type: text/plain\r\n");
-    let requests = [
-        format!("{put}content-length: {}\r\n\r\n{value}", value.len()),
-        format!("{put}{CHUNKED}\r\n{:x}\r\n{value}\r\n0\r\n\r\n", value.len()),
-        get("/kv/k HTTP/1.1\r\nhost: x\r\nx: #"),
-        "DELETE /kv/k#b HTTP/1.1\r\nhost: x\r\n\r\n".into(),
-    ]
-    .concat();
+    cluster.write("k", "1").await;
+    cluster.write("k#b", "2").await;
 
-    for size in [1, 2, 7, 22, requests.len()] {
-        let mut stream = TcpStream::connect(cluster.addr(0)).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        for piece in requests.as_bytes().chunks(size) {
-            stream.write_all(piece).await.unwrap();
-            tokio::task::yield_now().await;
-        }
-        let mut bytes = Vec::new();
-        tokio::time::timeout(TIME_LIMIT, stream.read_to_end(&mut bytes)).await.unwrap().unwrap();
-
-        let responses = answers(&bytes);
-        assert_eq!(statuses(&responses), [200, 200, 200, 400], "in pieces of {size}: {responses:?}");
-        assert_eq!(cluster.get(0, "/read?key=k").await.1["value"], value);
+    for (target, value) in [("/read?key=k#b", 1), ("/read?key=k#&key=b", 1), ("/read?key=k%23b", 2)] {
+        let response = raw(cluster.addr(0), get(&format!("{target} HTTP/1.1\r\nhost: x")).as_bytes()).await;
+        assert_eq!(response.json()["value"], value, "{target}: {response:?}");
     }
+    cluster.stop_all().await;
+}
+
+/// Keeps out a 400 for the next request, when an unread body had a line like a request's with a raw `#`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_body_of_a_get_does_not_affect_the_next_request() {
+    let cluster = InProcess::start(1, 1).await;
+    cluster.write("k", "1").await;
+    let body = "GET /kv/k#b HTTP/1.1\r\n";
+    let with_body = get(&format!("/read?key=k HTTP/1.1\r\nhost: x\r\ncontent-length: {}", body.len())) + body;
+    let requests = with_body + &get("/read?key=k HTTP/1.1\r\nhost: x\r\nconnection: close");
+
+    let responses = answers(&exchange(cluster.addr(0), requests.as_bytes(), true).await);
+    assert_eq!(statuses(&responses), [200, 200], "{responses:?}");
     cluster.stop_all().await;
 }
 
