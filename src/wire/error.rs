@@ -1,18 +1,6 @@
 //! Why a call to a peer has failed.
 
-use super::{Refusal, RefusalReason};
-
-/// The beginning of the refusal of a message of the other mode.
-const RUNS_MODE: &str = "this node runs MODE=";
-/// A part of the refusal of a node that is about to join.
-pub(crate) const NO_CLUSTER: &str = "this node does not belong to a cluster yet";
-/// A part of the refusal of a node whose `NODE_ID` is in use.
-pub(crate) const NAME_TAKEN: &str = "has this name already";
-
-/// The text of the refusal of a message of the other mode.
-pub(crate) fn wrong_mode(own: &str, of_message: &str) -> String {
-    format!("{RUNS_MODE}{own}, the message is of MODE={of_message}")
-}
+use super::{Refusal, RefusalKind};
 
 /// Why a call to a peer returned no usable answer.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -46,24 +34,8 @@ pub struct Cause {
 pub(crate) enum CauseKind {
     ConnectionRefused,
     Unresolved,
-    WrongMode,
-    NoCluster,
-    NameTaken,
-    PeerTls,
-}
-
-impl Refusal {
-    /// What `reason` does not tell. A refusal says it only in these words, so they are a part of the protocol.
-    pub(crate) fn kind(&self) -> Option<CauseKind> {
-        match self.reason {
-            RefusalReason::InvalidRequest if self.message.starts_with(RUNS_MODE) => {
-                Some(CauseKind::WrongMode)
-            }
-            RefusalReason::InvalidRequest if self.message.contains(NAME_TAKEN) => Some(CauseKind::NameTaken),
-            RefusalReason::Unauthorized if self.message.contains("PEER_TLS") => Some(CauseKind::PeerTls),
-            _ => self.message.contains(NO_CLUSTER).then_some(CauseKind::NoCluster),
-        }
-    }
+    /// A node other than the addressee has rejected the message.
+    Rejected(RefusalKind),
 }
 
 impl<Text: Into<String>> From<Text> for Cause {

@@ -20,7 +20,7 @@ use crate::http::routes::peer;
 use crate::http::server::connection::Origin;
 use crate::observe::{AUDIT, REPEATED};
 use crate::security::{Channel, Grant, Role};
-use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath, SENDER_HEADER};
+use crate::wire::{CHECK_HEADER, NODE_HEADER, PeerPath, Refusal, RefusalKind, RefusalReason, SENDER_HEADER};
 
 const SENDER: HeaderName = HeaderName::from_static(SENDER_HEADER);
 
@@ -291,7 +291,7 @@ fn check_node(api: &Api, channel: Channel, token: Option<&[u8]>) -> Result<(), A
         }
         _ => return check_cluster_token(api, token),
     };
-    Err(ApiError::new(Code::Unauthorized, problem))
+    Err(Refusal::new(RefusalReason::Unauthorized, problem).with_kind(RefusalKind::PeerTls).into())
 }
 
 fn check_cluster_token(api: &Api, shown: Option<&[u8]>) -> Result<(), ApiError> {

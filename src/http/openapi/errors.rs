@@ -124,6 +124,8 @@ pub(super) struct ErrorResponse {
     cluster_id: Option<String>,
     /// This node's history id, in `purged`, if the request had another one.
     history_id: Option<String>,
+    /// Between nodes: tells apart rejections that have the same `error`.
+    kind: Option<String>,
     /// Between nodes: the newest epoch that the node has promised to follow.
     promised: Option<String>,
     /// Between nodes: the start of the node.
@@ -161,7 +163,7 @@ mod tests {
     use crate::http::ids::check_history;
     use crate::replication::outcome::{ReadError, Unavailable, WriteFailure};
     use crate::store::Purged;
-    use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason};
+    use crate::wire::{Epoch, Incarnation, Refusal, RefusalKind, RefusalReason};
 
     fn members(object: &Value) -> BTreeSet<String> {
         object.as_object().unwrap().keys().cloned().collect()
@@ -172,6 +174,7 @@ mod tests {
     async fn errors_have_the_members_that_the_document_names() {
         let refusal = Refusal {
             reason: RefusalReason::StaleEpoch,
+            stated_kind: Some(RefusalKind::WrongMode),
             message: String::new(),
             promised: Some(Epoch { number: 5, leader: Incarnation(6) }),
             incarnation: Some(Incarnation(7)),

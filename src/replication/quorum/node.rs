@@ -528,7 +528,7 @@ impl Quorum {
                     RefusalReason::NotFollower,
                     "this node is a leader and rejects the messages of another: check FOLLOWERS there",
                 )),
-                _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
+                _ => Err(wrong_mode("quorum", "raft")),
             },
             Side::Follower(node) => node.handle(path, &body).await,
         }

@@ -3,7 +3,7 @@
 //! Both modes show it in `/health` and in the log. It knows the kinds of errors between nodes, but not what a mode does
 //! about them.
 
-use crate::wire::{Cause, CauseKind, PeerError, Refusal, RefusalReason};
+use crate::wire::{Cause, CauseKind, PeerError, Refusal, RefusalKind, RefusalReason};
 
 /// The problem of a member that is about to join.
 pub(crate) const NOT_JOINED: &str = "has not joined the cluster yet";
@@ -15,10 +15,12 @@ pub(crate) fn diagnose(error: &PeerError) -> String {
     match error {
         PeerError::Refused(refusal) => diagnose_refusal(refusal),
         // A node of the other mode does not have the mark of the expected member.
-        PeerError::NotThePeer(Cause { kind: Some(CauseKind::WrongMode), text }) => {
+        PeerError::NotThePeer(Cause { kind: Some(CauseKind::Rejected(RefusalKind::WrongMode)), text }) => {
             format!("is a node of another kind ({}): check the address", shortened(text))
         }
-        PeerError::NotThePeer(Cause { kind: Some(CauseKind::NoCluster), .. }) => NOT_JOINED.to_owned(),
+        PeerError::NotThePeer(Cause { kind: Some(CauseKind::Rejected(RefusalKind::NoCluster)), .. }) => {
+            NOT_JOINED.to_owned()
+        }
         PeerError::NotThePeer(Cause { text, .. }) | PeerError::Garbled(text) => format!(
             "responds, but not as a node of this version ({}): check the address and the version of what runs there",
             shortened(text)
@@ -50,7 +52,7 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
     let message = shortened(&refusal.message);
     match (refusal.reason, refusal.kind()) {
         _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
-        (_, Some(CauseKind::PeerTls)) => format!("says: {}", refusal.message),
+        (_, Some(RefusalKind::PeerTls)) => format!("says: {}", refusal.message),
         (RefusalReason::Unauthorized, _) => {
             "rejects this node's CLUSTER_TOKEN (401): give all nodes the same CLUSTER_TOKEN".to_owned()
         }
@@ -58,8 +60,8 @@ pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
             "is a leader itself and rejects the messages of another: take it out of FOLLOWERS, or start it with ROLE=follower"
                 .to_owned()
         }
-        (_, Some(CauseKind::WrongMode)) => format!("is a node of another kind ({message}): check the address"),
-        (_, Some(CauseKind::NameTaken)) => format!("rejects this node's NODE_ID: {}", refusal.message),
+        (_, Some(RefusalKind::WrongMode)) => format!("is a node of another kind ({message}): check the address"),
+        (_, Some(RefusalKind::NameTaken)) => format!("rejects this node's NODE_ID: {}", refusal.message),
         (RefusalReason::InvalidRequest, _) => {
             format!("does not understand this node's messages ({message}): is it of another version?")
         }
@@ -88,12 +90,15 @@ mod tests {
         let cause = |kind| Cause { kind: Some(kind), text: "x".into() };
         for (error, expected) in [
             (refused(RefusalReason::Unauthorized, "x"), "same CLUSTER_TOKEN"),
-            (refused(RefusalReason::InvalidRequest, &wrong_mode("raft", "quorum")), "MODE=raft"),
+            (PeerError::Refused(wrong_mode("raft", "quorum")), "MODE=raft"),
             (refused(RefusalReason::InvalidRequest, "missing field"), "version"),
             (refused(RefusalReason::NotFollower, "x"), "FOLLOWERS"),
             (refused(RefusalReason::Other, "larger than 64 bytes"), "64 bytes"),
             (PeerError::Garbled("status 404".into()), "404"),
-            (PeerError::NotThePeer(cause(CauseKind::WrongMode)), "is a node of another kind (x)"),
+            (
+                PeerError::NotThePeer(cause(CauseKind::Rejected(RefusalKind::WrongMode))),
+                "is a node of another kind (x)",
+            ),
             (PeerError::NotSent(cause(CauseKind::Unresolved)), "DNS"),
             (PeerError::NotSent(cause(CauseKind::ConnectionRefused)), "is the node running"),
             (PeerError::NotSent("no certificate for resolver-1".into()), "cannot be reached: no certificate"),

@@ -1,4 +1,5 @@
 //! The builds of this node and its peers, and which of them work together.
 
+pub(crate) mod phrases;
 pub(crate) mod protocol;
 pub(crate) mod versions;

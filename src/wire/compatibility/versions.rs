@@ -8,12 +8,10 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
+use super::phrases::INCOMPATIBLE;
 use super::protocol::OLDEST_PEER;
 use crate::mode::Mode;
-use crate::wire::{Build, PeerUrl, Refusal, RefusalReason, encode};
-
-/// The beginning of every message about an incompatible node.
-const INCOMPATIBLE: &str = "incompatible versions: ";
+use crate::wire::{Build, PeerUrl, Refusal, RefusalKind, RefusalReason, encode};
 
 /// The time for which `/health` shows an incompatible node after the last contact with it.
 const CONFLICT_SHOWN: Duration = Duration::from_secs(3);
@@ -146,7 +144,7 @@ impl Versions {
         });
         *conflict = Some(VersionConflict { message: message.clone(), seen_at: now, logged_at });
         // Every release takes this reason to mean that no copy of the message had an effect.
-        Refusal::new(RefusalReason::InvalidRequest, message)
+        Refusal::new(RefusalReason::InvalidRequest, message).with_kind(RefusalKind::IncompatibleVersions)
     }
 
     /// Describes a recent contact with an incompatible node.
@@ -154,12 +152,5 @@ impl Versions {
         let state = self.0.state.read();
         let recent = state.conflict.as_ref().filter(|conflict| conflict.seen_at.elapsed() < CONFLICT_SHOWN);
         recent.map(|conflict| conflict.message.clone())
-    }
-}
-
-impl Refusal {
-    /// Returns true if the versions of the two nodes are the reason.
-    pub(crate) fn is_version_conflict(&self) -> bool {
-        self.message.starts_with(INCOMPATIBLE)
     }
 }

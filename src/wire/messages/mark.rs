@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::wire::{Cause, PeerError, Refusal, RefusalReason};
+use crate::wire::{Cause, CauseKind, PeerError, Refusal, RefusalReason};
 
 /// The header of an answer that names its sender: `<node>/<cluster>`.
 pub const MARK_HEADER: &str = "quorate-peer";
@@ -118,7 +118,7 @@ impl PeerResponse {
             Ok(_) => Err(PeerError::NotThePeer(format!("the response comes from {}", self.mark).into())),
             Err(refusal) => {
                 let text = format!("{}; the response comes from {}", refusal.message, self.mark);
-                Err(PeerError::NotThePeer(Cause { kind: refusal.kind(), text }))
+                Err(PeerError::NotThePeer(Cause { kind: refusal.kind().map(CauseKind::Rejected), text }))
             }
         }
     }

@@ -12,6 +12,9 @@ pub struct Refusal {
     /// The reason, for programs.
     #[serde(rename = "error")]
     pub reason: RefusalReason,
+    /// The kind as its sender has stated it. Read `kind()` instead, because 0.11.0 states none.
+    #[serde(rename = "kind", default, skip_serializing_if = "Option::is_none")]
+    pub stated_kind: Option<RefusalKind>,
     /// The cause, and what to do, for people.
     pub message: String,
     /// The highest epoch the peer has promised.
@@ -25,7 +28,12 @@ pub struct Refusal {
 impl Refusal {
     /// A refusal without an epoch or an incarnation.
     pub(crate) fn new(reason: RefusalReason, message: impl Into<String>) -> Refusal {
-        Refusal { reason, message: message.into(), promised: None, incarnation: None }
+        Refusal { reason, stated_kind: None, message: message.into(), promised: None, incarnation: None }
+    }
+
+    /// States the kind. The message needs the kind's phrase too (`compatibility/phrases.rs`).
+    pub(crate) fn with_kind(self, kind: RefusalKind) -> Refusal {
+        Refusal { stated_kind: Some(kind), ..self }
     }
 }
 
@@ -66,6 +74,27 @@ pub enum RefusalReason {
     /// The token is wrong or missing.
     Unauthorized,
     /// Anything else.
+    #[serde(other)]
+    Other,
+}
+
+/// Tells apart rejections that share a [`RefusalReason`], where the receiver acts or advises differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RefusalKind {
+    /// The releases of the two nodes do not work together.
+    IncompatibleVersions,
+    /// The message is of the other mode.
+    WrongMode,
+    /// The addressee has not joined a cluster yet.
+    NoCluster,
+    /// Another member has the `NODE_ID` of the node that wants to join.
+    NameTaken,
+    /// The sender's `VOTER` contradicts the membership.
+    VoterMismatch,
+    /// The addressee needs a certificate from the sender, or has no way to recognise a node.
+    PeerTls,
+    /// A kind of a later release.
     #[serde(other)]
     Other,
 }

@@ -220,7 +220,11 @@ fn without_credentials_for_peers_nobody_is_one_even_on_loopback() {
     secured.cluster.nodes[0].start();
     secured.node(0).wait_ready();
     for token in [None, secured.root.token.as_deref()] {
-        assert_eq!(Caller::default().with_token(token).ask(secured.node(0), "POST /raft/hello", "{}").0, 401);
+        let (status, text) =
+            Caller::default().with_token(token).ask(secured.node(0), "POST /raft/hello", "{}");
+        assert_eq!(status, 401);
+        // A node of 0.11.0 looks for the phrase, and later ones read the field.
+        assert!(text.contains("PEER_TLS") && text.contains(r#""kind":"peer_tls""#), "{text}");
     }
     assert_eq!(Caller::default().ask(secured.node(0), "GET /api/status\nquorate-node: -", "").0, 401);
 }

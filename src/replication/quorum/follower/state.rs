@@ -222,10 +222,9 @@ impl Follower {
 
     fn refuse<T>(&self, reason: RefusalReason, message: impl Into<String>) -> Result<T, Refusal> {
         Err(Refusal {
-            reason,
-            message: message.into(),
             promised: Some(self.promised),
             incarnation: Some(self.incarnation),
+            ..Refusal::new(reason, message)
         })
     }
 

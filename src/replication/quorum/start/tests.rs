@@ -134,10 +134,8 @@ async fn a_recovering_leader_reports_its_followers() {
         highest_version: None,
         withholds: false,
     };
-    let refused = |reason, promised| {
-        let message = "no".to_owned();
-        Err(PeerError::Refused(Refusal { reason, message, promised, incarnation: None }))
-    };
+    let refused =
+        |reason, promised| Err(PeerError::Refused(Refusal { promised, ..Refusal::new(reason, "no") }));
     let higher = Epoch { number: epoch.number + 1, ..epoch };
     let silence = || Err(PeerError::NoResponse("deadline".into()));
     for (n, answer) in [

@@ -21,7 +21,7 @@ use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
 use crate::tasks::Tasks;
-use crate::wire::{NAME_TAKEN, NO_CLUSTER, Refusal, RefusalReason};
+use crate::wire::{NAME_TAKEN, NO_CLUSTER, Refusal, RefusalKind, RefusalReason};
 
 /// Nodes that may wait to join. Further ones are not accepted, and ask again.
 pub(super) const JOIN_QUEUE_MAX: usize = 64;
@@ -62,7 +62,7 @@ impl Admission {
         let admits = !status.is_forming && !status.founding.is_displaced();
         let Some(cluster_id) = own.filter(|_| admits) else {
             let message = format!("{NO_CLUSTER}: ask another one");
-            return Err(Refusal::new(RefusalReason::Unavailable, message));
+            return Err(Refusal::new(RefusalReason::Unavailable, message).with_kind(RefusalKind::NoCluster));
         };
         if let Some(other) = request.cluster_id.as_ref().filter(|other| **other != cluster_id) {
             let message = format!(
@@ -96,7 +96,7 @@ impl Admission {
         check_name(&self.cluster, &request.node_id, request.storage_id, &request.url).map_err(|twin| {
             tracing::warn!(target: REPEATED, "the node at {} cannot join with its NODE_ID: {twin}", request.url);
             let message = format!("{twin}: choose another NODE_ID, or remove that member first");
-            Refusal::new(RefusalReason::InvalidRequest, message)
+            Refusal::new(RefusalReason::InvalidRequest, message).with_kind(RefusalKind::NameTaken)
         })?;
         // A voter that was removed while it was down may not know that it had a vote. This node may.
         let was_member = request.was_member || self.cluster.peers.has_voted(request.storage_id);
@@ -112,7 +112,9 @@ impl Admission {
                 (request.storage_id, &request.node_id),
                 request.is_replica,
             )
-            .map_err(|why| Refusal::new(RefusalReason::InvalidRequest, why))?;
+            .map_err(|why| {
+                Refusal::new(RefusalReason::InvalidRequest, why).with_kind(RefusalKind::VoterMismatch)
+            })?;
         }
         let stays_learner =
             newcomers::obstacle(&self.cluster, &request.node_id).filter(|_| !request.is_replica);

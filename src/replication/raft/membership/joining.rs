@@ -17,7 +17,7 @@ use super::bootstrap::form_if_first;
 use super::discovery::{founder_problem, greet_all, greet_unmet, look_for_other_clusters, loopback_problem};
 use super::founding::found_unless_invited;
 use super::named;
-use super::replicas::{ABOUT_VOTER, check_kind};
+use super::replicas::check_kind;
 use super::status::{check_not_removed, removed};
 use crate::observe::REPEATED;
 use crate::replication::outcome::Unavailable;
@@ -26,7 +26,7 @@ use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;
 use crate::replication::status::diagnosis::diagnose;
 use crate::replication::storage::Database;
-use crate::wire::{PeerError, PeerPath, RefusalReason};
+use crate::wire::{PeerError, PeerPath, RefusalKind, RefusalReason};
 
 /// The pause between the requests of a node that wants to join.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
@@ -224,7 +224,7 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
                 return Err(Removed);
             }
             // The leader has decided that, whatever the others would respond.
-            Err(PeerError::Refused(refusal)) if refusal.message.contains(ABOUT_VOTER) => {
+            Err(PeerError::Refused(refusal)) if refusal.kind() == Some(RefusalKind::VoterMismatch) => {
                 return Ok(refusal.message);
             }
             // That node waits to join as well.

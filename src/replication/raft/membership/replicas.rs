@@ -6,9 +6,7 @@
 
 use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
-
-/// A part of every reason that this module gives.
-pub(super) const ABOUT_VOTER: &str = "VOTER=";
+use crate::wire::ABOUT_VOTER;
 
 /// Fails if this node's log has it as another kind of member than `VOTER` says.
 pub(in super::super) async fn start(cluster: &Cluster) -> Result<(), String> {

@@ -526,7 +526,7 @@ impl Raft {
             PeerPath::RaftHello => {
                 Ok(encode(&shared.cluster.peers.answer_hello(parse_message(&body)?).await?))
             }
-            _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("raft", "quorum"))),
+            _ => Err(wrong_mode("raft", "quorum")),
         }
     }
 }

@@ -33,7 +33,7 @@ use crate::replication::status::Role;
 use crate::replication::storage::frames::Frame;
 use crate::replication::storage::testing::Folder;
 use crate::store;
-use crate::wire::{PeekRequest, PeerPath, Refusal, RefusalReason, encode};
+use crate::wire::{PeekRequest, PeerPath, Refusal, RefusalKind, RefusalReason, encode};
 
 /// Bodies that are no message of any route.
 const MALFORMED: [&str; 5] = [
@@ -488,7 +488,7 @@ async fn join_makes_a_voter_of_a_node_that_takes_the_log() {
     // One that would take the name of another is refused.
     let twin = JoinRequest { storage_id: 5, node_id: "n2".into(), url: url(5), ..join_request() };
     let twin: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &twin).await;
-    assert_eq!(twin.unwrap_err().reason, RefusalReason::InvalidRequest);
+    twin.unwrap_err().assert_kind(RefusalKind::NameTaken);
     let stranger = JoinRequest { cluster_id: Some("another".into()), ..join_request() };
     let stranger: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &stranger).await;
     assert_eq!(stranger.unwrap_err().reason, RefusalReason::WrongCluster);
@@ -535,7 +535,9 @@ async fn a_read_replica_is_neither_promoted_nor_dropped() {
         assert_eq!(votes(4), Some(false));
     }
     let as_voter: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &join_request()).await;
-    assert!(as_voter.unwrap_err().message.contains("VOTER=0"));
+    let as_voter = as_voter.unwrap_err();
+    as_voter.assert_kind(RefusalKind::VoterMismatch);
+    assert!(as_voter.message.contains("VOTER=0"));
 
     play.peers(|message| if message.to >= 4 { None } else { obedient(message) });
     let learner = JoinRequest { storage_id: 5, node_id: "n5".into(), url: url(5), ..join_request() };
@@ -555,6 +557,18 @@ async fn join_at_a_follower_names_the_leader() {
     assert!(!reply.is_accepted);
     assert_eq!(reply.leader.map(|leader| (leader.node_id, leader.url)), Some(("n2".into(), url(2))));
     assert_eq!(play.state().await, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_cluster_states_that_in_its_rejections() {
+    let play = Play::outside().await;
+
+    let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &join_request()).await;
+    joined.unwrap_err().assert_kind(RefusalKind::NoCluster);
+
+    let peeked: Result<RaftPeekReply, Refusal> =
+        play.tell(2, PeerPath::RaftPeek, PeekRequest { key: "k".into() }).await;
+    peeked.unwrap_err().assert_kind(RefusalKind::NoCluster);
 }
 
 #[tokio::test(start_paused = true)]

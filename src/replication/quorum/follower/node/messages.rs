@@ -103,7 +103,7 @@ impl FollowerNode {
             PeerPath::Snapshot => self.snapshot(body).await,
             PeerPath::Pull => self.pull(body),
             PeerPath::Peek => self.peek(body),
-            _ => Err(Refusal::new(RefusalReason::InvalidRequest, wrong_mode("quorum", "raft"))),
+            _ => Err(wrong_mode("quorum", "raft")),
         }
     }
 

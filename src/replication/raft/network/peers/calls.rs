@@ -11,7 +11,10 @@ use super::hello::older_copy;
 use super::{Peers, StopReason};
 use crate::address::PeerUrl;
 use crate::replication::raft::types::{LogId, StorageId};
-use crate::wire::{Addressee, PeerError, PeerPath, Refusal, RefusalReason, call_timed, parse_message};
+use crate::wire::{
+    Addressee, NO_CLUSTER, PeerError, PeerPath, Refusal, RefusalKind, RefusalReason, call_timed,
+    parse_message,
+};
 
 /// URLs kept parsed: more than a cluster has members.
 const URLS_MAX: usize = 64;
@@ -145,7 +148,7 @@ impl Peers {
             // This is not `WrongCluster`, because the leader may send entries before a joining node has recorded its cluster.
             None => {
                 self.note_call(&message.sender.url);
-                Err(Refusal::new(RefusalReason::Unavailable, "this node does not belong to a cluster yet"))
+                Err(Refusal::new(RefusalReason::Unavailable, NO_CLUSTER).with_kind(RefusalKind::NoCluster))
             }
             Some(own) if own != *cluster_id => {
                 self.note_call(&message.sender.url);
