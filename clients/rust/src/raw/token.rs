@@ -1,14 +1,12 @@
 //! A bearer token, given as it is or in a file that may change.
 
 use std::fmt;
-use std::panic::RefUnwindSafe;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use reqwest::{RequestBuilder, Response};
 
-/// Unwind safe, because the released `quorate::cli::Cli` is, and holds a token.
-type Read = dyn Fn() -> Result<String, String> + Send + Sync + RefUnwindSafe;
+type Read = dyn Fn() -> Result<String, String> + Send + Sync;
 
 /// Clones share what they have read.
 #[derive(Clone)]
@@ -33,7 +31,7 @@ impl Token {
     /// Calls `read` now, and again for each request if `path` is a regular file: a pipe would block.
     pub fn reading(
         path: &Path,
-        read: impl Fn() -> Result<String, String> + Send + Sync + RefUnwindSafe + 'static,
+        read: impl Fn() -> Result<String, String> + Send + Sync + 'static,
     ) -> Result<Token, String> {
         let first = Token::fixed(read()?);
         Ok(if path.is_file() { Token { read: Some(Arc::new(read)), ..first } } else { first })
