@@ -26,7 +26,7 @@ passes() {
   grep -q "^test result: ok\. $1 passed" "$target/release_check.log"
 }
 
-# Rolling upgrades from each release under load, in both modes and orders, and the rollbacks.
+# Rolling upgrades from the last release under load, in both modes and orders, and the rollbacks.
 part_upgrade() { scripts/upgrade_test.sh; }
 
 part_full() { scripts/test_full.sh; }

@@ -195,7 +195,7 @@ impl<Node: Addressee> Network<Node> {
         self.state.lock().weather = weather;
     }
 
-    /// Followers tell no starting leader which one they hear, like those of 0.10.0. So it deposes that one.
+    /// Followers tell no starting leader which one they hear. So it deposes that one, which tests the fencing.
     pub fn hide_leaders(&self) {
         self.state.lock().hides_leaders = true;
     }
