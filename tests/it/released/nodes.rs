@@ -60,13 +60,14 @@ impl Nodes {
         Nodes { cluster, urls, directory, _addresses: addresses }
     }
 
-    /// `n1` leads the others, with a write quorum of 2.
+    /// `n1` leads the others, with a write quorum of 2. Writes wait for the disks.
     fn use_quorum_mode(&mut self) {
         for (node, role) in self.cluster.nodes.iter_mut().zip(["leader", "follower", "follower"]) {
             for name in ["MODE", "PEERS", "ELECTION_TIMEOUT_MIN", "ELECTION_TIMEOUT_MAX"] {
                 node.unset(name);
             }
             node.set("ROLE", role);
+            node.set("DURABILITY", "disk");
         }
         let leader = &mut self.cluster.nodes[0];
         leader.set("FOLLOWERS", &self.urls[1..].join(","));
@@ -78,7 +79,6 @@ impl Nodes {
         let mut nodes = Nodes::unstarted(None);
         if mode == "quorum" {
             nodes.use_quorum_mode();
-            nodes.cluster.nodes.iter_mut().for_each(|node| node.unset("DATA_DIR"));
         }
         if let Some(backup) = backup {
             nodes.cluster.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
@@ -125,7 +125,6 @@ impl Nodes {
         }
         if mode_of(archive) == "quorum" {
             nodes.use_quorum_mode();
-            nodes.cluster.nodes.iter_mut().for_each(|node| node.set("DURABILITY", "disk"));
         }
         nodes
     }

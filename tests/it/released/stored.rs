@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::difference::{Differences, differences};
-use super::nodes::{Headers, MODES, Nodes, encoded, mode_of, quorate};
+use super::nodes::{Headers, MODES, Nodes, encoded, mode_of, quorate, send};
 use super::{Release, names_in};
 use crate::support::files::files_in;
 use crate::support::processes::{Cluster, until};
@@ -220,7 +220,8 @@ fn a_recorded_leader_knows_its_cluster_and_waits_for_its_data() {
         nodes.cluster.restart(&[0, 1, 2]);
 
         until("the leader names its file and its cluster", || {
-            let health = nodes.cluster.nodes[0].get("/health")?.body;
+            let health = send("GET", &format!("{}/health", nodes.urls[0]), &Headers::new(), None);
+            let health = health.map_err(|error| error.to_string())?.json();
             let message = health["recovery"]["message"].as_str().unwrap_or_default();
             let is_named = message.contains("leader.json") && message.contains(cluster_id);
             if is_named { Ok(()) } else { Err(health.to_string()) }

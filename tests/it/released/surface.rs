@@ -133,6 +133,8 @@ fn metrics_keep_their_types() {
         let accept = [("accept".into(), "application/openmetrics-text".into())].into();
         nodes.wait_until_measured();
         let mut text = nodes.send(0, "GET", "/metrics", &accept, None).text;
+        // In quorum mode, only followers have the metrics of a disk.
+        text += &nodes.send(1, "GET", "/metrics", &accept, None).text;
         nodes.provoke_refusal();
         text += &nodes.send(0, "GET", "/metrics", &accept, None).text;
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
