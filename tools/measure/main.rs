@@ -193,7 +193,7 @@ fn measure_section(args: &Args, name: &str, section: Section, failed: &mut Vec<S
 
 /// Measures the sections of `scripts/failover.sh`, and saves the report after each.
 fn measure_failover(args: &Args, programs: &Programs) -> Result<(), String> {
-    let mut text = format!("Commit {}; {}.\n", args.commit, machine(programs, &args.peers));
+    let mut text = format!("Commit {}; {}.\n", args.commit, describe_machine(programs, &args.peers));
     let mut failed = Vec::new();
     print!("{text}");
     for (name, section) in wanted(args, &failover::SECTIONS)? {
@@ -396,7 +396,7 @@ fn busy(stat: &str) -> Duration {
 }
 
 /// The machine in a few words, and the versions of the other systems among `peers`.
-fn machine(programs: &Programs, peers: &[Peer]) -> String {
+fn describe_machine(programs: &Programs, peers: &[Peer]) -> String {
     let MachineInfo { processor, cores, memory_bytes, kernel, .. } = MachineInfo::look();
     let unknown = || "unknown".to_owned();
     let mut parts = vec![format!("{} × {}", cores.unwrap_or(0), processor.unwrap_or_else(unknown))];

@@ -91,7 +91,7 @@ fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
     Ok(format!(
         "quorate {version}, commit {commit}{settings}; {}; data on {file_system}.\n\
          Median (min–max) of {repetitions} runs; a load runs for {seconds} s after {age} writes and a warm-up of {warm_up} s.{unoptimised}\n",
-        crate::machine(programs, &args.peers)
+        crate::describe_machine(programs, &args.peers)
     ))
 }
 
