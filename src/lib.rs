@@ -5,14 +5,15 @@
 //! Imports go down the layers, never up or sideways, and a replication mode knows nothing of another.
 //!
 //! ```text
-//! 5  main · cli            serve · cluster · bench · commands for people
+//! 6  main · cli            serve · cluster · bench · commands for people
 //!    internals             for fuzz targets; a cargo feature, off by default
-//! 4  bench                 measures a cluster as its clients see it; a cargo feature
+//! 5  bench                 measures a cluster as its clients see it; a cargo feature
 //!    node                  composition root: builds store, replication and router; owns every task; start and stop
-//! 3  http          [axum]  routes <-> calls; the only place that knows status codes
-//! 2  replication           Replication { Quorum, Raft }: what a mode promises, the answers both give, and their storage in SQLite
+//! 4  http          [axum]  routes <-> calls; the only place that knows status codes
+//! 3  replication           Replication { Quorum, Raft }: what a mode promises, and the outcomes that both return
 //!      quorum              a fixed leader, W acknowledgements; followers may keep a journal on disk
 //!      raft    [openraft]  an elected leader; log and votes on disk
+//! 2  storage   [rusqlite]  a data directory: the log, its fsyncs, and the frames of snapshots
 //! 1  wire [reqwest] · observe [hdrhistogram] · tasks [tokio-util] · timer · config [envy]    independent of each other
 //! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
 //!    address     [url]         where a node is
@@ -46,6 +47,7 @@ mod security;
 #[cfg(test)]
 #[path = "../tests/size.rs"]
 mod size;
+pub mod storage;
 pub mod store;
 pub mod tasks;
 pub mod timer;

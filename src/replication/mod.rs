@@ -6,7 +6,7 @@
 //! *Raft mode* ([`raft`]): an elected leader and a log on disk. A write is answered once a majority has it on disk. It
 //! survives the loss of any minority, and a power cut of all members.
 //!
-//! The two share [`outcome`], [`status`], [`history`], [`backup`], [`storage`], the store and the wire, and never import each
+//! The two share [`outcome`], [`status`], [`history`], [`backup`], the storage, the store and the wire, and never import each
 //! other.
 
 pub mod backup;
@@ -23,7 +23,6 @@ pub mod quorum;
 pub mod raft;
 pub mod reason;
 pub mod status;
-pub(crate) mod storage;
 pub mod watch;
 
 use std::sync::Arc;
@@ -35,6 +34,7 @@ use tokio::time::Instant;
 
 use crate::input::QuorumSize;
 use crate::observe::Acknowledgement;
+use crate::storage::StorageStatus;
 use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
@@ -48,8 +48,6 @@ use outcome::{
 use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use status::{ClusterView, Condition, Role, Timing};
-use storage::StorageStatus;
-pub use storage::fsync::{DiskEvent, observe_disks};
 use watch::WatchPlace;
 
 /// A node's part in replication, whatever the mode. Cheap to clone.

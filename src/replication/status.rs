@@ -8,7 +8,7 @@ pub(crate) mod verdict;
 use std::fmt;
 use std::time::Duration;
 
-use super::storage::DIRECTORY_CHECK_EVERY;
+use crate::storage::DIRECTORY_CHECK_EVERY;
 use crate::store::Version;
 use crate::wire::Epoch;
 

@@ -20,15 +20,16 @@ const fn component(layer: u32, path: &'static str, dependency: Option<&'static s
 
 /// The diagram in `src/lib.rs`, from the top.
 const COMPONENTS: &[Component] = &[
-    component(5, "main", None),
-    component(5, "cli", None),
-    component(5, "internals", None),
-    component(4, "bench", None),
-    component(4, "node", None),
-    component(3, "http", Some("axum")),
-    component(2, "replication", None),
-    component(2, "replication::quorum", None),
-    component(2, "replication::raft", Some("openraft")),
+    component(6, "main", None),
+    component(6, "cli", None),
+    component(6, "internals", None),
+    component(5, "bench", None),
+    component(5, "node", None),
+    component(4, "http", Some("axum")),
+    component(3, "replication", None),
+    component(3, "replication::quorum", None),
+    component(3, "replication::raft", Some("openraft")),
+    component(2, "storage", Some("rusqlite")),
     component(1, "wire", Some("reqwest")),
     component(1, "observe", Some("hdrhistogram")),
     component(1, "tasks", Some("tokio-util")),
@@ -53,7 +54,7 @@ const HOMES: &[(&str, &str)] = &[
     ("hyper", "http"),
     ("reqwest", "wire"),
     ("openraft", "replication::raft"),
-    ("rusqlite", "replication::storage"),
+    ("rusqlite", "storage"),
     ("granit_parser", "cli"),
     ("toml", "cli"),
 ];
@@ -202,7 +203,7 @@ fn the_diagram_in_lib_rs_is_this_table() {
     let lib = read("src/lib.rs");
     assert_eq!(drawn(&lib), table);
     assert_ne!(drawn(&lib.replace("[reqwest]", "[ureq]")), table);
-    assert_ne!(drawn(&lib.replace("//! 4  bench", "//! 3  bench")), table);
+    assert_ne!(drawn(&lib.replace("//! 5  bench", "//! 4  bench")), table);
     // Every module of the crate has its component, and every component is a module.
     let declared: BTreeSet<String> = Source::parse("", &lib).production.modules;
     let top: BTreeSet<String> = COMPONENTS

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fastrand::Rng;
-use quorate::replication::{DiskEvent, observe_disks};
+use quorate::storage::{DiskEvent, observe_disks};
 use quorate::tasks::Tasks;
 use tokio::time::timeout;
 

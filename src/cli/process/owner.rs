@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use crate::cli::output::remark;
 use crate::mode::Mode;
-use crate::replication::storage::database_file;
+use crate::storage::database_file;
 
 /// If this is root, acts as the owner of the database in `directory` from now on. Unlike a `chown` afterwards, that
 /// also holds if the command is interrupted, and follows no link with root's rights.

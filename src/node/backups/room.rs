@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::replication::Replication;
 use crate::replication::quorum::DurabilityStatus;
-use crate::replication::storage::DiskSpace;
-use crate::replication::storage::disk::disk_space;
+use crate::storage::DiskSpace;
+use crate::storage::disk::disk_space;
 
 /// SQLite's write-ahead log grows to 4 MiB and a transaction, whatever the size of the store, and is then copied into the database.
 const WAL_BYTES: u64 = 16 << 20;
@@ -67,7 +67,7 @@ mod tests {
     use crate::replication::outcome::Write;
     use crate::replication::raft::Joining;
     use crate::replication::status::Condition;
-    use crate::replication::storage::disk::folder_bytes;
+    use crate::storage::disk::folder_bytes;
     use crate::store::Value;
     use crate::tasks::Tasks;
 

@@ -10,8 +10,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::replication::storage::disk::Disk;
-use crate::replication::storage::{Directory, fsync};
+use crate::storage::disk::Disk;
+use crate::storage::{Directory, fsync};
 use crate::store::{NewerFormat, Version};
 use crate::wire::encode;
 
@@ -79,7 +79,7 @@ fn write(directory: &Directory, outvoted_at: Option<Version>) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
 
     /// Shows G26.
     #[tokio::test]

@@ -16,7 +16,7 @@ use super::recovery::Wait;
 use super::recovery::decide::Adoption;
 use crate::replication::status::Obstacle;
 use crate::replication::status::advice::force_recovery;
-use crate::replication::storage::{Directory, OpenError, create_folder, fsync, lock};
+use crate::storage::{Directory, OpenError, create_folder, fsync, lock};
 use crate::store::NewerFormat;
 use crate::wire::Origin;
 

@@ -32,8 +32,8 @@ use crate::replication::outcome::{
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
-use crate::replication::storage::StorageStatus;
 use crate::replication::watch::WatchPlace;
+use crate::storage::StorageStatus;
 use crate::store::{Action, Key, LeaseId, PROBE_PREFIX, Store, Version};
 use crate::tasks::Tasks;
 use crate::wire::{

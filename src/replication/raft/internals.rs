@@ -8,8 +8,8 @@ use tempfile::TempDir;
 use super::snapshot::SnapshotStore;
 use super::snapshot::record::{END, End, HEAD, Record, SnapshotHead};
 use super::types::SnapshotMeta;
-use crate::replication::storage::frames::FrameWriter;
-use crate::replication::storage::{Directory, HighWaterMark};
+use crate::storage::frames::FrameWriter;
+use crate::storage::{Directory, HighWaterMark};
 use crate::store::Checksum;
 
 /// Bytes as they are. And their lines as records of a file whose checksums are right, so that more than the first check is reached.

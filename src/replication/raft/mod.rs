@@ -29,7 +29,7 @@
 //! 1. *Durable before acknowledged.* Entries and votes are synced before they are acknowledged. All waiting requests
 //!    share one transaction and one sync.
 //! 2. *No amnesia.* A node does not start if its database has lost state that it has acknowledged
-//!    ([`super::storage::HighWaterMark`]).
+//!    ([`crate::storage::HighWaterMark`]).
 //! 3. *Decided when applied.* Every member computes the same version, the same `if_version` result and the same outcome
 //!    of a delete when it applies an entry ([`machine`]).
 //! 4. *Every write has an identity* and is applied once, however often it is sent (`types::dedup`, `write::origin`). A write whose
@@ -51,7 +51,7 @@
 //!
 //! | below openraft | |
 //! |---|---|
-//! | `storage` | the log and the vote in the database of [`super::storage`] |
+//! | `storage` | the log and the vote in the database of [`crate::storage`] |
 //! | `machine`, `snapshot` | the state machine over the store, and its files |
 //! | `network` | messages between members, over [`crate::wire::Transport`] |
 //! | `types`, `format` | the types that openraft is configured with, and their JSON |
@@ -86,7 +86,7 @@ use crate::observe::Observer;
 use crate::tasks::Tasks;
 use crate::wire::Transport;
 
-pub use super::storage::disk::{Disk, SimulatedDisk};
+pub use crate::storage::disk::{Disk, SimulatedDisk};
 pub use network::message;
 pub use node::Raft;
 pub(crate) use node::start::StartError;

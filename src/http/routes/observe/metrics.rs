@@ -31,8 +31,8 @@ use crate::observe::predict::Outlook;
 use crate::observe::{BucketCounts, DurationBuckets, Observer};
 use crate::replication::hash_check::Findings;
 use crate::replication::status::{ClusterView, MemberStatus, ModeStatus, NodeState, NodeView, Role};
-use crate::replication::storage::StorageStatus;
 use crate::security::SecurityStatus;
+use crate::storage::StorageStatus;
 
 /// How long a scrape waits for the system's answer about the data folder.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(1);

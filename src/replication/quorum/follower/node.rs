@@ -32,8 +32,8 @@ use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
-use crate::replication::storage::StorageStatus;
 use crate::replication::watch::{WatchPlace, Watches};
+use crate::storage::StorageStatus;
 use crate::store::{Graces, PointInTimeView, Store, Version};
 use crate::wire::{Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Versions, call};
 

@@ -25,8 +25,8 @@ use crate::replication::hash_check::PeekOrHash;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
-use crate::replication::storage::Directory;
-use crate::replication::storage::disk::Disk;
+use crate::storage::Directory;
+use crate::storage::disk::Disk;
 use crate::store::{AgeReport, Ages, Checksum};
 use crate::wire::PeerPath;
 
@@ -141,7 +141,7 @@ fn load(path: &Path, cluster_id: Option<&str>) -> io::Result<AgeReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
 
     /// A flipped bit could make a key older than it is.
     #[test]

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::VOTE_TIMEOUTS;
-use crate::replication::storage::Database;
+use crate::storage::Database;
 
 /// The shortest and the longest wait before an election, in percent of the time that one takes.
 const WAIT_PERCENT: std::ops::Range<u32> = 150..300;

@@ -31,7 +31,7 @@ use crate::input::QuorumSize;
 use crate::replication::outcome::{MemberView, Unavailable, WriteFailure, millis};
 use crate::replication::reason::Reason;
 use crate::replication::status::{NodeState, NodeView, Role};
-use crate::replication::storage::Database;
+use crate::storage::Database;
 use timing::advice;
 use voters::{RequiredAcks, acks_of, count_voters, has_vote, is_replica};
 

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use crate::replication::raft::types::settings::Settings;
-use crate::replication::storage::CommitStats;
+use crate::storage::CommitStats;
 
 /// The recommended settings, in percent of the measured times.
 const MARGIN_PERCENT: u32 = 150;

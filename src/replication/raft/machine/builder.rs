@@ -10,8 +10,8 @@ use crate::replication::raft::snapshot::record::Record;
 use crate::replication::raft::snapshot::{SnapshotFile, SnapshotStore, Throttle};
 use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::{SnapshotMeta, Types};
-use crate::replication::storage::Database;
-use crate::replication::storage::disk::Disk;
+use crate::storage::Database;
+use crate::storage::disk::Disk;
 use crate::store::{PointInTimeView, Version};
 
 /// Bytes of entries that a snapshot being written takes from the store at a time.

@@ -97,8 +97,8 @@ mod tests {
     use futures::poll;
 
     use super::*;
-    use crate::replication::storage::disk::Disk;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::disk::Disk;
+    use crate::storage::testing::Folder;
     use crate::store::{Change, Key, PointInTimeView, Transaction, TransactionOp, Ttl, Value};
 
     fn live_keys(view: &PointInTimeView) -> usize {

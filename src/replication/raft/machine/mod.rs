@@ -41,9 +41,9 @@ use crate::config::Limits;
 use crate::replication::expiry::Expirations;
 use crate::replication::history::Applied;
 use crate::replication::key_history::{Applying, KeyHistory};
-use crate::replication::storage::disk::Disk;
-use crate::replication::storage::{Database, Directory};
 use crate::replication::watch::Watches;
+use crate::storage::disk::Disk;
+use crate::storage::{Database, Directory};
 use crate::store::{
     Ages, Companion, Decided, Entry, Group, KeptKeys, Store, Transaction, TransactionOutcome, Version,
     lease_of,

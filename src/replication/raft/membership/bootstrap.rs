@@ -37,7 +37,7 @@ use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::message::{Introduction, Willing};
 use crate::replication::raft::network::peers::Peers;
 use crate::replication::raft::types::StorageId;
-use crate::replication::storage::Database;
+use crate::storage::Database;
 use crate::wire::PeerError;
 
 /// The pause before a node that waits to restore a backup asks the others again.

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::bootstrap::form;
 use crate::replication::raft::cluster::{Cluster, poll_until};
 use crate::replication::raft::network::peers::{Founding, Peers, StopReason};
-use crate::replication::storage::Database;
+use crate::storage::Database;
 
 /// How long a node listens for the call of a member. It covers many heartbeats, and an election.
 const LISTENING_TIME: Duration = Duration::from_secs(1);

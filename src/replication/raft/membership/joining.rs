@@ -25,7 +25,7 @@ use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;
 use crate::replication::status::diagnosis::diagnose;
-use crate::replication::storage::Database;
+use crate::storage::Database;
 use crate::wire::{PeerError, PeerPath, RefusalKind, RefusalReason};
 
 /// The pause between the requests of a node that wants to join.

@@ -61,7 +61,7 @@ use super::format::rpc::{TransferLeaderRequest, TransferLeaderResponse, VoteRequ
 use super::snapshot::{Frames, SnapshotFile};
 use super::types::{Member, StorageId, Types, Vote};
 use crate::observe::REPEATED;
-use crate::replication::storage::disk::Disk;
+use crate::storage::disk::Disk;
 use crate::wire::{Pace, PeerError, PeerPath, RefusalReason};
 use append::send_heartbeat;
 use heartbeat::Heartbeats;
@@ -420,7 +420,7 @@ mod tests {
     use super::*;
     use crate::address::PeerUrl;
     use crate::observe::Observer;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
     use crate::tasks::Tasks;
     use crate::wire::Payload;
     use crate::wire::{PeerError, PeerMark, PeerResponse, Transport, encode};

@@ -34,8 +34,8 @@ use crate::replication::raft::machine::Reader;
 use crate::replication::raft::snapshot::IncomingSnapshot;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::types::{LogId, Types, Vote};
-use crate::replication::storage::Directory;
-use crate::replication::storage::disk::Disk;
+use crate::storage::Directory;
+use crate::storage::disk::Disk;
 use crate::tasks::Tasks;
 use crate::wire::{Refusal, RefusalReason, encode};
 

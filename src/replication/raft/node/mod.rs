@@ -48,10 +48,10 @@ use crate::replication::outcome::{
 use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
-use crate::replication::storage::CommitStats;
-use crate::replication::storage::StorageStatus;
-use crate::replication::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::replication::watch::WatchPlace;
+use crate::storage::CommitStats;
+use crate::storage::StorageStatus;
+use crate::storage::disk::{disk_space, folder_bytes, needed_bytes};
 use crate::store::{Action, Key, LeaseId, Store, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message, wrong_mode};
 use shared::MemberShared;

@@ -16,9 +16,9 @@ use crate::replication::raft::read::Reads;
 use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::write::Writes;
-use crate::replication::storage::Database;
-use crate::replication::storage::disk::Disk;
 use crate::replication::watch::Watches;
+use crate::storage::Database;
+use crate::storage::disk::Disk;
 use crate::tasks::Tasks;
 
 /// The state that a member's tasks and requests share.

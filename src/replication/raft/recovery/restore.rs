@@ -35,8 +35,8 @@ use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{exists, open_unchanged};
 use crate::replication::raft::types::{LogEntry, LogId, Member, STORAGE_ID_MAX, StorageId};
-use crate::replication::storage::disk::Disk;
-use crate::replication::storage::{
+use crate::storage::disk::Disk;
+use crate::storage::{
     Database, Directory, Facts, FoundedOn, Founding, Identity, LogPosition, OpenError, Opened, VoteRecord,
 };
 use crate::store::Version;
@@ -454,8 +454,8 @@ mod tests {
     use crate::replication::raft::storage::open;
     use crate::replication::raft::types::Command;
     use crate::replication::raft::types::proposal::Operation;
-    use crate::replication::storage::LogRow;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::LogRow;
+    use crate::storage::testing::Folder;
     use crate::store::backup::{BackupHead, written};
     use crate::store::{Entry as StoreEntry, Value};
 

@@ -12,7 +12,7 @@
 use std::io;
 
 use crate::replication::raft::snapshot::record::SnapshotHead;
-use crate::replication::storage::{Database, Facts, Identity, LogPosition};
+use crate::storage::{Database, Facts, Identity, LogPosition};
 
 /// Checks the snapshot in use, with head `head`, against the database. The error says what does not match and what to
 /// do.
@@ -108,9 +108,9 @@ mod tests {
     use crate::config::Synchronous;
     use crate::replication::raft::storage::open;
     use crate::replication::raft::types::{LogId, Member, SnapshotMeta, StoredMembership};
-    use crate::replication::storage::disk::Disk;
-    use crate::replication::storage::testing::Folder;
-    use crate::replication::storage::{LogRow, Opened};
+    use crate::storage::disk::Disk;
+    use crate::storage::testing::Folder;
+    use crate::storage::{LogRow, Opened};
 
     fn identity(cluster_id: Option<&str>) -> Identity {
         let cluster_id = cluster_id.map(str::to_owned);

@@ -24,10 +24,10 @@ use parking_lot::Mutex;
 use super::format::unknown::{explain, names_unknown, parse_strictly};
 use super::types::SnapshotMeta;
 use super::types::dedup::Dedup;
-use crate::replication::storage::directory::{Directory, private_file};
-use crate::replication::storage::frames::{Frame, FrameReader, FrameWriter};
-use crate::replication::storage::fsync;
-pub(crate) use crate::replication::storage::throttle::Throttle;
+use crate::storage::directory::{Directory, private_file};
+use crate::storage::frames::{Frame, FrameReader, FrameWriter};
+use crate::storage::fsync;
+pub(crate) use crate::storage::throttle::Throttle;
 use crate::store::{Checksum, NewerFormat, Store, Version};
 use record::{END, End, HEAD, Record, SnapshotHead};
 
@@ -518,7 +518,7 @@ mod tests {
     use super::*;
     use crate::replication::raft::format::values::Encoded;
     use crate::replication::raft::types::LogId;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
     use crate::store::{Change, Entry, Value, json_text};
     use crate::wire::WireEntry;
 

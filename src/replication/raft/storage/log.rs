@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use crate::replication::raft::format::row::{command_text, parse_command};
 use crate::replication::raft::types::{LogEntry, LogId, Types, Vote};
-use crate::replication::storage::{Database, Facts, LogPosition, LogRow, VoteRecord};
+use crate::storage::{Database, Facts, LogPosition, LogRow, VoteRecord};
 
 /// Entries in one message to a member, at most. A distant member that lags is sent one message in each round trip, and must keep up all the same.
 pub(crate) const MESSAGE_ENTRIES_MAX: u64 = 8_192;

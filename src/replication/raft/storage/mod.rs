@@ -1,4 +1,4 @@
-//! The data directory of a member: the database of [`crate::replication::storage`], which `log` adapts to openraft.
+//! The data directory of a member: the database of [`crate::storage`], which `log` adapts to openraft.
 
 pub(crate) mod log;
 
@@ -8,8 +8,8 @@ use super::{Disk, snapshot};
 use crate::config::Synchronous;
 use crate::mode::Mode;
 use crate::replication::hash_check::outvoted_at;
-use crate::replication::storage::{self, Contents};
-pub use crate::replication::storage::{Database, OpenError, Opened};
+use crate::storage::{self, Contents};
+pub use crate::storage::{Database, OpenError, Opened};
 
 /// What a member keeps in its directory.
 const CONTENTS: Contents = Contents {

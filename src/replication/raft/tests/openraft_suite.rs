@@ -16,8 +16,8 @@ use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::raft::types::{Command, LogEntry, LogId, Types, Vote};
-use crate::replication::storage::disk::Disk;
-use crate::replication::storage::testing::Folder;
+use crate::storage::disk::Disk;
+use crate::storage::testing::Folder;
 use crate::store::{Change, Value, json_text};
 
 struct Folders;

@@ -35,7 +35,7 @@ use crate::replication::raft::network::message::{HelloRequest, JoinRequest, Mess
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
 use crate::replication::status::{MemberStatus, ModeStatus, NodeView, Role};
-use crate::replication::storage::testing::Folder;
+use crate::storage::testing::Folder;
 use crate::store;
 use crate::tasks::Tasks;
 use crate::wire::{Payload, PeerError, PeerMark, PeerPath, PeerResponse, Refusal, Transport, encode};

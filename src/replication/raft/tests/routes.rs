@@ -30,8 +30,8 @@ use crate::replication::raft::network::message::{
 use crate::replication::raft::types::proposal::Operation;
 use crate::replication::reason::Reason;
 use crate::replication::status::Role;
-use crate::replication::storage::frames::Frame;
-use crate::replication::storage::testing::Folder;
+use crate::storage::frames::Frame;
+use crate::storage::testing::Folder;
 use crate::store;
 use crate::wire::{PeekRequest, PeerPath, Refusal, RefusalKind, RefusalReason, encode};
 

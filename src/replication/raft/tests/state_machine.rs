@@ -15,8 +15,8 @@ use super::{at, entry, log_id, write};
 use crate::replication::history::Applied;
 use crate::replication::history::OpOutcome;
 use crate::replication::raft::types::proposal::Operation;
-use crate::replication::storage::disk::Disk;
-use crate::replication::storage::testing::Folder;
+use crate::storage::disk::Disk;
+use crate::storage::testing::Folder;
 use crate::store;
 
 /// A machine, and what it has applied.

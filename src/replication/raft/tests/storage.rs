@@ -21,9 +21,9 @@ use super::{At, at, entry, log_id, write};
 use crate::config::Synchronous;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::open;
-use crate::replication::storage::disk::{Disk, SimulatedDisk};
-use crate::replication::storage::testing::Folder;
-use crate::replication::storage::{Database, Facts, LogPosition, LogRow, OpenError, Opened, VoteRecord};
+use crate::storage::disk::{Disk, SimulatedDisk};
+use crate::storage::testing::{Folder, cut_power, files};
+use crate::storage::{Database, Facts, LogPosition, LogRow, OpenError, Opened, VoteRecord};
 use crate::tasks::Tasks;
 
 fn position((term, index): At) -> LogPosition {
@@ -319,4 +319,31 @@ async fn a_log_that_a_snapshot_overtook_goes_on_after_it() {
     drop(log);
     let Opened { database, facts, .. } = open_ok(folder.path());
     assert_eq!(ids(&mut Log::new(database.into(), &facts, 1000, 32 << 20)).await, [(5, 101), (5, 102)]);
+}
+
+/// Keeps out the advice to empty a directory that only needs a newer release, or other permissions.
+/// Shows V2.
+#[test]
+fn a_snapshot_that_is_newer_or_cannot_be_opened_is_not_called_damaged() {
+    let open = |folder: &Folder| open(folder.path(), 42, Synchronous::Full, &Disk::Threads);
+    let sound = Folder::new();
+    let _running = open(&sound).unwrap();
+
+    for contents in ["head 20\n{\"snapshot\":7,\"x\":1}\n", "{\"snapshot\":7}\0\0"] {
+        let folder = cut_power(sound.path());
+        fs::write(folder.path().join(snapshot::FILE), contents).unwrap();
+        let before = files(folder.path());
+
+        let text = open(&folder).err().expect("it was opened").to_string();
+        assert!(text.contains("snapshot has format 7, which is newer"), "{text}");
+        assert!(!text.contains("damaged") && !text.contains("empty"), "{text}");
+        assert!(before == files(folder.path()), "a file has changed");
+    }
+
+    // A link to itself stands in for permissions, which do not bind root.
+    let folder = cut_power(sound.path());
+    std::os::unix::fs::symlink(snapshot::FILE, folder.path().join(snapshot::FILE)).unwrap();
+    let error = open(&folder).err().expect("it was opened");
+    assert!(matches!(error, OpenError::Folder { .. }), "{error}");
+    assert!(error.to_string().contains("permissions") && error.to_string().contains("inodes"), "{error}");
 }

@@ -12,8 +12,8 @@ use super::super::snapshot::SnapshotStore;
 use super::super::snapshot::record::Record;
 use super::played::*;
 use crate::replication::raft::network::message::SnapshotPartReply;
-use crate::replication::storage::frames::FrameWriter;
-use crate::replication::storage::testing::Folder;
+use crate::storage::frames::FrameWriter;
+use crate::storage::testing::Folder;
 use crate::store::Checksum;
 use crate::wire::{PeerPath, RefusalReason, encode};
 

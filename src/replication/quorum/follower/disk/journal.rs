@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::replication::storage::{Database, LogPosition, LogRow};
+use crate::storage::{Database, LogPosition, LogRow};
 use crate::store::Version;
 use crate::wire::{Epoch, Refusal, RefusalReason};
 

@@ -13,7 +13,7 @@ use super::{DiskSettings, FORMAT, FollowerDisk, checkpoint};
 use crate::config::{Limits, Synchronous};
 use crate::mode::Mode;
 use crate::replication::hash_check::outvoted_at;
-use crate::replication::storage::{self, Contents, OpenError, Opened};
+use crate::storage::{self, Contents, OpenError, Opened};
 use crate::store::NewerFormat;
 use crate::wire::Incarnation;
 

@@ -199,7 +199,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
 
     /// Keeps out a snapshot that was begun before a volume was mounted, and then replaced the volume's.
     /// Shows G24.

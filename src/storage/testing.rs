@@ -1,5 +1,7 @@
 //! Folders for tests, gone when they are dropped.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,7 +16,7 @@ impl Folder {
         let nth = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("quorate-test-{}-{nth}-{:08x}", std::process::id(), fastrand::u32(..));
         let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path).unwrap();
+        fs::create_dir_all(&path).unwrap();
         Folder(path)
     }
 
@@ -30,6 +32,22 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         // A folder that stays behind spoils no test.
-        let _ = std::fs::remove_dir_all(&self.0);
+        let _ = fs::remove_dir_all(&self.0);
     }
+}
+
+/// The files as they are now, in another folder: what a power cut would leave.
+pub(crate) fn cut_power(from: &Path) -> Folder {
+    let to = Folder::new();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), to.path().join(entry.file_name())).unwrap();
+    }
+    to
+}
+
+/// The contents of each file in a directory.
+pub(crate) fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }

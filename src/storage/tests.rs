@@ -3,19 +3,24 @@
 mod damage;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
 use super::disk::SimulatedDisk;
-use super::testing::Folder;
+use super::testing::{Folder, cut_power, files};
 use super::*;
 use crate::config::Synchronous;
-use crate::replication::raft::storage::open;
 use crate::tasks::Tasks;
 
 const DATABASE_FILE: &str = database_file(Mode::Raft);
+
+/// Opens a directory that holds only the database.
+fn open(folder: &Path, id: u64, synchronous: Synchronous, disk: &Disk) -> Result<Opened, OpenError> {
+    let contents = Contents { mode: Mode::Raft, check_formats: |_| Ok(()) };
+    super::open(folder, contents, id, synchronous, disk)
+}
 
 fn row(term: u64, index: u64) -> LogRow {
     let command = RawValue::from_string(format!("[{{\"entry\":{index},\"term\":{term}}}]")).unwrap();
@@ -47,16 +52,6 @@ async fn positions(database: &Database) -> Vec<LogPosition> {
 
 fn vote(term: u64, committed: bool) -> VoteRecord {
     VoteRecord { term, voted_for: 5, committed }
-}
-
-/// The files as they are now, in another folder: what a power cut would leave.
-fn cut_power(from: &Path) -> Folder {
-    let to = Folder::new();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), to.path().join(entry.file_name())).unwrap();
-    }
-    to
 }
 
 /// Shows R2.
@@ -257,11 +252,6 @@ async fn damaged_folders_are_refused_with_their_name() {
     assert_eq!(positions(&open_ok(folder.path()).database).await.len(), 499);
 }
 
-fn files(folder: &Path) -> std::collections::BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
-}
-
 /// Keeps out the advice to empty a directory that only needs the version which wrote it.
 /// Shows V2.
 #[tokio::test]
@@ -277,15 +267,9 @@ async fn a_newer_format_is_called_newer_and_left_untouched() {
     let Opened { database, .. } = open_ok(folder.path());
     append(&database, rows(1, 1..50)).await.unwrap();
     let mark = fs::read_to_string(folder.path().join("mark")).unwrap();
-    for (file, what, contents) in [
-        ("snapshot", "snapshot", "head 20\n{\"snapshot\":7,\"x\":1}\n"),
-        ("snapshot", "snapshot", "{\"snapshot\":7}\0\0"),
-        ("mark", "mark file", &format!("{}{{\"format\":7}}\n", &mark[..512])),
-    ] {
-        let killed = cut_power(folder.path());
-        fs::write(killed.path().join(file), contents).unwrap();
-        check(&killed, what);
-    }
+    let killed = cut_power(folder.path());
+    fs::write(killed.path().join("mark"), format!("{}{{\"format\":7}}\n", &mark[..512])).unwrap();
+    check(&killed, "mark file");
     database.close();
     drop(database);
     let newer = rusqlite::Connection::open(folder.path().join("raft.sqlite")).unwrap();
@@ -304,7 +288,7 @@ async fn a_newer_format_is_called_newer_and_left_untouched() {
 fn a_file_that_cannot_be_opened_is_not_called_damaged() {
     let sound = Folder::new();
     open_ok(sound.path()).database.close();
-    let cannot_be_opened = ["raft.sqlite", "raft.sqlite-wal", "mark", "snapshot"].map(|file| (file, file));
+    let cannot_be_opened = ["raft.sqlite", "raft.sqlite-wal", "mark"].map(|file| (file, file));
     for (file, target) in cannot_be_opened.into_iter().chain([("raft.sqlite-wal", "cannot/be/created")]) {
         let folder = cut_power(sound.path());
         let _ = fs::remove_file(folder.path().join(file));

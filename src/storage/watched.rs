@@ -92,7 +92,7 @@ impl WatchedFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::storage::testing::Folder;
+    use crate::storage::testing::Folder;
 
     /// Keeps out a false alarm at each checkpoint, and a file that is no longer watched after a failed one.
     #[test]

@@ -39,7 +39,7 @@ mod request;
 mod statements;
 mod status;
 #[cfg(test)]
-pub(super) mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub(crate) mod throttle;
@@ -60,6 +60,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 pub(crate) use directory::Directory;
 pub use error::OpenError;
+pub use fsync::{DiskEvent, observe_disks};
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
 pub use open::Opened;
 pub(crate) use open::{Contents, create_folder, exists, lock, open, open_unchanged};
