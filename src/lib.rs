@@ -19,6 +19,7 @@
 //!    address     [url]         where a node is
 //!    net                       the listener, and the resolver of host names
 //!    security    [rustls]      TLS and tokens, and the reloading of their files
+//!    reason                    why a node is unavailable
 //!    mode                      quorum or raft
 //!    input                     encodings, booleans and quorums as people write them
 //!    units                     durations and sizes as text
@@ -42,6 +43,7 @@ pub mod mode;
 mod net;
 pub mod node;
 pub mod observe;
+pub mod reason;
 pub mod replication;
 mod security;
 #[cfg(test)]

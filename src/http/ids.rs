@@ -5,8 +5,8 @@ use axum::response::Response;
 
 use super::codec::error::{ApiError, Code};
 use super::codec::query::Query;
+use crate::reason::Reason;
 use crate::replication::Replication;
-use crate::replication::reason::Reason;
 use crate::wire::{CLUSTER_ID, NODE_HEADER};
 
 /// In a response: the history of its versions. In a request: the history that it continues.

@@ -20,10 +20,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::outcome::Unavailable;
 use super::status::ClusterView;
 use crate::mode::Mode;
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
 use crate::store::backup::{self, BackupContents, BackupError, BackupHead, Stream, StreamError, Summary};
 use crate::store::{PointInTimeView, Version};
 use crate::timer::unix_ms;

@@ -21,7 +21,6 @@ pub(crate) mod measure;
 pub mod outcome;
 pub mod quorum;
 pub mod raft;
-pub mod reason;
 pub mod status;
 pub mod watch;
 
@@ -34,6 +33,7 @@ use tokio::time::Instant;
 
 use crate::input::QuorumSize;
 use crate::observe::Acknowledgement;
+use crate::reason::{Reason, Unavailable};
 use crate::storage::StorageStatus;
 use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
@@ -43,9 +43,8 @@ use history::{Applied, LogError, LogPage, LogRange};
 use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
     Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Reads, Request,
-    Unavailable, WriteFailure,
+    WriteFailure,
 };
-use reason::Reason;
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use status::{ClusterView, Condition, Role, Timing};
 use watch::WatchPlace;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::reason::Reason;
 use crate::input::QuorumSize;
 use crate::mode::Durability;
+use crate::reason::Unavailable;
 use crate::store::consul::{Op, Report};
 use crate::store::{
     Action, Change, Entry, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
@@ -270,23 +270,6 @@ pub enum ReadError {
         /// The version that was asked for.
         min_version: Version,
     },
-}
-
-/// Why a node cannot do its work now, in a word for programs and a sentence for people.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Unavailable {
-    /// For programs.
-    pub reason: Reason,
-    /// The cause, and what to do.
-    pub message: String,
-}
-
-impl Unavailable {
-    /// A reason and its explanation.
-    pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Unavailable {
-        Unavailable { reason, message: message.into() }
-    }
 }
 
 /// A live value that a read found.

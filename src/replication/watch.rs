@@ -26,9 +26,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::outcome::Unavailable;
-use super::reason::Reason;
 use crate::config::Limits;
+use crate::reason::{Reason, Unavailable};
 use crate::store::{Feed, Purged, Recorded, Version};
 pub(crate) use contact::ContactMonitor;
 pub(crate) use gap::Gap;

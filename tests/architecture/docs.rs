@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate::config::SETTINGS;
-use quorate::replication::reason::Reason;
+use quorate::reason::Reason;
 
 use crate::files::{files, read, root};
 use crate::source::{Source, defined, module_of};

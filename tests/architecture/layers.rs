@@ -39,6 +39,7 @@ const COMPONENTS: &[Component] = &[
     component(0, "address", Some("url")),
     component(0, "net", None),
     component(0, "security", Some("rustls")),
+    component(0, "reason", None),
     component(0, "mode", None),
     component(0, "input", None),
     component(0, "units", None),

@@ -11,9 +11,9 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::response::{mark_replayed, serialized, typed};
+use crate::reason::{Reason, Unavailable, WriteStored};
 use crate::replication::history::LogError;
-use crate::replication::outcome::{MemberError, ReadError, Unavailable, WriteFailure};
-use crate::replication::reason::{Reason, WriteStored};
+use crate::replication::outcome::{MemberError, ReadError, WriteFailure};
 use crate::store::{LeaseId, Purged};
 use crate::wire::{ClientUrls, Refusal, RefusalReason};
 

@@ -19,7 +19,7 @@ use crate::http::codec::body;
 use crate::http::codec::error::ApiError;
 use crate::http::server::departure::Departure;
 use crate::input::QuorumSize;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 
 /// Asks the leader to hand a write back if it has waited. A client would not send it again.
 pub(crate) const HAND_BACK: HeaderName = HeaderName::from_static("quorate-hand-back");

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
+use crate::reason::Reason;
 use crate::replication::Replication;
 use crate::replication::history::Applied;
-use crate::replication::reason::Reason;
 use crate::security::{Loaded, Reached, Role};
 
 /// The pause before a node tries again to catch up.

@@ -29,7 +29,7 @@ use crate::http::server::connection::{Arrival, Respond};
 use crate::http::state::counters::is_write;
 use crate::http::turns::{Turns, Work};
 use crate::http::{Api, ids};
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use crate::wire::{RELAYED, TRACEPARENT, TraceContext};
 
 /// The time for which the body of a client that gets no slot is read. A node waits for that slot.

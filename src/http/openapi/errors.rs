@@ -10,7 +10,7 @@ use utoipa::openapi::{RefOr, Response, ResponsesBuilder};
 use utoipa::{IntoResponses, ToSchema};
 
 use crate::http::codec::error::Code;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 
 /// `Group: IncludedGroup { status => description }`. The derive macro cannot include one group in another.
 macro_rules! groups {
@@ -161,7 +161,8 @@ mod tests {
     use crate::http::codec::error::ApiError;
     use crate::http::codec::query::Query;
     use crate::http::ids::check_history;
-    use crate::replication::outcome::{ReadError, Unavailable, WriteFailure};
+    use crate::reason::Unavailable;
+    use crate::replication::outcome::{ReadError, WriteFailure};
     use crate::store::Purged;
     use crate::wire::{Epoch, Incarnation, Refusal, RefusalKind, RefusalReason};
 

@@ -26,7 +26,7 @@ use crate::http::extract::{AnyBody, Path};
 use crate::http::ids::{HISTORY_ID, IDEMPOTENCY_KEY, RETRY_AGE};
 use crate::http::openapi::errors::WriteErrors;
 use crate::http::state::RELAYS_MAX;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use crate::replication::status::{ClusterView, Role};
 use crate::wire::{Failure, SENDER_HEADER};
 

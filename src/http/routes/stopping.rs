@@ -9,8 +9,8 @@ use super::nodes;
 use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::decode_path;
+use crate::reason::Reason;
 use crate::replication::Replication;
-use crate::replication::reason::Reason;
 
 /// Returns true if a read has failed because this member stops.
 pub(super) fn is_cut_off(api: &Api, failure: &ApiError) -> bool {

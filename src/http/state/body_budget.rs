@@ -26,8 +26,8 @@ use crate::http::codec::error::ApiError;
 use crate::http::ids::IDEMPOTENCY_KEY;
 use crate::http::turns::{SMALL_BYTES_MAX, Turns, bulk_turn};
 use crate::observe::DurationBuckets;
+use crate::reason::Reason;
 use crate::replication::outcome::WriteFailure;
-use crate::replication::reason::Reason;
 
 /// Bytes of large bodies that are worked on at a time. A larger body takes half.
 const IN_FLIGHT_BYTES: usize = 4 << 20;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::http::codec::error::sent_status;
 use crate::observe::DurationBuckets;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 
 /// The counts of all routes.
 pub(crate) struct Traffic {

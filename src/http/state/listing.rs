@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::config::Limits;
 use crate::http::codec::error::ApiError;
 use crate::http::turns::Work;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use crate::store::{Entry, PointInTimeView, Version, ViewBudget, ViewError};
 use crate::tasks::Tasks;
 

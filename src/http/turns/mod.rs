@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use super::codec::error::ApiError;
 use crate::observe::DurationBuckets;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use overload::{Overload, WAIT_MAX};
 pub(crate) use work::{SMALL_BYTES_MAX, Work, bulk_turn, paced_response, whole_turn};
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::reason::{Reason, Unavailable};
 use crate::replication::Replication;
-use crate::replication::outcome::{ReadError, ReadOptions, Unavailable};
-use crate::replication::reason::Reason;
+use crate::replication::outcome::{ReadError, ReadOptions};
 use crate::replication::status::Role;
 
 /// Waits until this node has every write that was acknowledged before the call, and a quorum has confirmed that.

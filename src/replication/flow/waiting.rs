@@ -3,8 +3,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::replication::outcome::Unavailable;
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
 
 /// The places.
 #[derive(Debug)]

@@ -38,11 +38,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::outcome::Unavailable;
-use super::reason::Reason;
 use super::status::{ClusterView, Condition, Role};
 use crate::mode::Mode;
 use crate::observe::REPEATED;
+use crate::reason::{Reason, Unavailable};
 use crate::storage::Directory;
 use crate::storage::disk::Disk;
 use crate::store::{HashProgress, Store, Version};

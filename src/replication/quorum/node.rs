@@ -20,6 +20,7 @@ use crate::config::{Limits, MemoryConfig};
 use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
 use crate::observe::fsyncs::TimedWrite;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
@@ -27,9 +28,8 @@ use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, Page, ReadError, ReadOptions, Request, Unavailable, Write, WriteFailure, Written,
+    Committed, Found, Page, ReadError, ReadOptions, Request, Write, WriteFailure, Written,
 };
-use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::watch::WatchPlace;

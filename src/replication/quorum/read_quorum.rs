@@ -12,8 +12,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use crate::address::PeerUrl;
-use crate::replication::outcome::{Found, ReadError, Unavailable};
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{Found, ReadError};
 use crate::store::{Value, Version};
 use crate::wire::{
     Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Refusal, Transport, call,

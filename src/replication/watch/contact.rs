@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::Watches;
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 
 /// The shortest time between two checks of a node that is in touch.
 const CONTACT_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
     use crate::config::Limits;
-    use crate::replication::reason::Reason;
+    use crate::reason::Reason;
     use crate::replication::watch::{Filter, Watched};
 
     fn failure() -> Result<(), Unavailable> {

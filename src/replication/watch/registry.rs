@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 use crate::store::{Entry, Key, Recorded, Version, is_shown};
 
 /// The keys that a watch is for.

@@ -23,7 +23,7 @@ use crate::http::middleware::delayed::{HAND_BACK, HANDED_BACK, check_departure};
 use crate::http::routes::nodes::{TIMEOUT_MARGIN, only, unanswered};
 use crate::http::server::departure::Departure;
 use crate::observe::REPEATED;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use crate::wire::{RELAYED, SENDER_HEADER};
 
 /// The time for which `/health` shows that the leader has rejected a request for lack of the API.

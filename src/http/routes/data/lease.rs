@@ -23,8 +23,8 @@ use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, Lea
 use crate::http::openapi::parameters::{IdempotencyKey, RetryAge, WithDurability};
 use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
-use crate::replication::outcome::{Reads, Request, Unavailable, WriteFailure, Written};
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{Reads, Request, WriteFailure, Written};
 use crate::store::{Key, LeaseId, RetryKey, Transaction, Ttl};
 
 /// Keys of a lease that are collected before other requests get their turn.

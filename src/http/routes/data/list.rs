@@ -31,9 +31,9 @@ use crate::http::openapi::parameters::{
 use crate::http::routes::stopping::read_at_leader;
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
+use crate::reason::Reason;
 use crate::replication::Replication;
 use crate::replication::outcome::{Guarantees, Reads, millis};
-use crate::replication::reason::Reason;
 use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
 
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.

@@ -32,8 +32,8 @@ use crate::http::routes::data::watch::event_source;
 use crate::http::state::counters::Totals;
 use crate::http::state::{Published, Restriction, STREAMS_MAX};
 use crate::observe::rows::Row;
+use crate::reason::Reason;
 use crate::replication::history::LogRange;
-use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, Role};
 use crate::wire::{Download, Downloaded, RELAYED};
 

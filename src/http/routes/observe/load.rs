@@ -18,9 +18,9 @@ use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::extract::{JsonBody, NoBody};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, ServiceErrors, TokenErrors};
 use crate::http::routes::data::conditions;
+use crate::reason::Reason;
 use crate::replication::measure::load::WRITES_PER_S;
 use crate::replication::outcome::{MemberError, millis};
-use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, Role};
 use crate::wire::RELAYED;
 

@@ -29,10 +29,10 @@ use crate::observe::predict::{
     DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook,
 };
 use crate::observe::rows::encode_with_cycle;
+use crate::reason::Reason;
 use crate::replication::Replication;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::quorum::DurabilityStatus;
-use crate::replication::reason::Reason;
 use crate::security::Role;
 use crate::wire::RELAYED;
 

@@ -27,11 +27,11 @@ use crate::http::middleware::caller::Caller;
 use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::Base64;
 use crate::http::turns::SMALL_BYTES_MAX;
+use crate::reason::Reason;
 use crate::replication::RestartAdvice;
 use crate::replication::history::{
     LOG_LINE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
-use crate::replication::reason::Reason;
 use crate::replication::status::{ClusterView, ModeStatus, NodeView};
 use crate::store::{Group, Key, Value};
 

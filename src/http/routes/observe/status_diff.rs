@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 
 use crate::http::Api;
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 use crate::replication::status::{ClusterView, NodeState, NodeView, Role};
 use crate::wire::Fault;
 

@@ -1,8 +1,7 @@
 //! Whether this leader still has its quorum, which its watches depend on: without one, it may have been replaced unnoticed.
 
 use super::{Phase, Shared};
-use crate::replication::outcome::Unavailable;
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::watch::ContactMonitor;
 
 impl Shared {

@@ -9,12 +9,11 @@ use super::wait::Waited;
 use super::{Core, Shared};
 use crate::mode::Durability;
 use crate::observe::fsyncs::TimedWrite;
-use crate::replication::outcome::Unavailable;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::recovery_quorum;
 use crate::replication::quorum::syncs::{SyncGoal, Ticket};
-use crate::replication::reason::Reason;
 use crate::store::{Group, Version};
 use crate::wire::Incarnation;
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::write::{Admitted, Stored, WriteOptions};
 use super::{Core, Shared};
 use crate::mode::Durability;
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::store::{Change, DeleteReason, Entry, Key, LeaseId, Version};

@@ -2,11 +2,10 @@
 
 use super::{Adopted, Core, Phase, Shared};
 use crate::address::PeerUrl;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Lineage;
-use crate::replication::outcome::Unavailable;
 use crate::replication::quorum::record::Shortfall;
 use crate::replication::quorum::recovery::{QuorumRequirement, Wait};
-use crate::replication::reason::Reason;
 use crate::replication::status::Obstacle;
 use crate::replication::status::advice::{force_recovery, start_followers};
 use crate::wire::Epoch;

@@ -8,8 +8,7 @@ use tokio::time::Instant;
 
 use super::wait::Waited;
 use super::{Core, Shared};
-use crate::replication::outcome::Unavailable;
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
 
 impl Shared {
     /// Changes W. The change goes on if the caller is cancelled.

@@ -7,11 +7,12 @@ use tokio::time::Instant;
 use super::write::serving_bits;
 use super::{Core, Phase, Shared};
 use crate::mode::{Durability, Mode};
+use crate::reason::Unavailable;
 use crate::replication::history::{
     LOG_LINE_BYTES, LOG_PAGE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
 use crate::replication::measure::rows::RecordedRows;
-use crate::replication::outcome::{Unavailable, millis};
+use crate::replication::outcome::millis;
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::status::Timing;

@@ -4,7 +4,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Core, Shared};
 use crate::mode::Durability;
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::record::Wanted;
 use crate::replication::quorum::syncs::SyncGoal;

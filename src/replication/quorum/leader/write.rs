@@ -15,7 +15,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Core, Shared};
 use crate::mode::Durability;
-use crate::replication::outcome::{Committed, Request, Unavailable, WriteFailure, Written};
+use crate::reason::Unavailable;
+use crate::replication::outcome::{Committed, Request, WriteFailure, Written};
 use crate::replication::quorum::backlog::{BacklogEntry, Constraints, Size};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::syncs::SyncGoal;

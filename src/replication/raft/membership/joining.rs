@@ -20,7 +20,7 @@ use super::named;
 use super::replicas::check_kind;
 use super::status::{check_not_removed, removed};
 use crate::observe::REPEATED;
-use crate::replication::outcome::Unavailable;
+use crate::reason::Unavailable;
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{JoinReply, JoinRequest};
 use crate::replication::raft::network::peers::StopReason;

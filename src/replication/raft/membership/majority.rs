@@ -13,8 +13,8 @@ use tokio::time::{Instant, timeout_at};
 use super::super::cluster::Cluster;
 use super::super::network::responds;
 use super::super::types::StorageId;
-use crate::replication::outcome::{MemberError, Unavailable};
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::MemberError;
 
 /// The least time that members get to respond, so that a busy one does not count as down.
 const RESPONSE_WAIT_MIN: Duration = Duration::from_secs(2);

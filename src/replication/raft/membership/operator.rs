@@ -9,10 +9,10 @@ use super::super::cluster::Cluster;
 use super::admission::check_name;
 use super::{changes, newcomers, replicas};
 use crate::address::PeerUrl;
-use crate::replication::outcome::{MemberError, MemberView, Unavailable};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{MemberError, MemberView};
 use crate::replication::raft::cluster::voters::has_joined;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest};
-use crate::replication::reason::Reason;
 use crate::wire::{PeerError, PeerPath};
 
 /// The time that the request to add a member waits until the node has a vote.

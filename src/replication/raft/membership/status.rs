@@ -2,10 +2,9 @@
 
 use openraft::async_runtime::WatchReceiver;
 
-use crate::replication::outcome::Unavailable;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::peers::{Founding, MembershipStatus, Peers};
-use crate::replication::reason::Reason;
 use crate::wire::NO_CLUSTER;
 
 /// Refuses on a node that does not belong to a cluster, or was removed from it.

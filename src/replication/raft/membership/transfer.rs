@@ -15,11 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::majority::check_responding;
 use super::member_to_change;
-use crate::replication::outcome::{MemberError, Unavailable, millis};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{MemberError, millis};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::other_voters;
 use crate::replication::raft::types::{StorageId, Types};
-use crate::replication::reason::Reason;
 
 /// The time that the target of a transfer has to catch up first, well within the timeout of a command.
 const CATCH_UP_MAX: Duration = Duration::from_secs(3);

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::addresses::{KnownAddress, Sender, Start};
-use crate::replication::outcome::{Committed, Unavailable, WriteFailure, Written};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{Committed, WriteFailure, Written};
 use crate::replication::raft::format::values;
 use crate::replication::raft::types::{LogId, Member, StorageId, Vote};
-use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{TransactionOutcome, Value, Version};
 

@@ -35,6 +35,7 @@ use super::write::sampling::{peek_at, probe_reads, recorded_rows};
 use crate::config::MemoryConfig;
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
@@ -42,10 +43,9 @@ use crate::replication::history::Applied;
 use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
-    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Unavailable,
-    Write, WriteFailure, Written,
+    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Write,
+    WriteFailure, Written,
 };
-use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::watch::WatchPlace;

@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 
 use super::shared::MemberShared;
+use crate::reason::Reason;
 use crate::replication::outcome::millis;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::cluster::timing::{round_trip_max, sync_time};
@@ -17,7 +18,6 @@ use crate::replication::raft::membership::check_status;
 use crate::replication::raft::membership::discovery::founder_problem;
 use crate::replication::raft::network::peers::MembershipStatus;
 use crate::replication::raft::types::{StorageId, Types};
-use crate::replication::reason::Reason;
 use crate::replication::status::Timing;
 use crate::replication::status::{
     ClusterView, Condition, MemberStatus, ModeStatus, NodeState, NodeView, Role,

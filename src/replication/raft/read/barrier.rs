@@ -13,12 +13,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Reads;
-use crate::replication::outcome::Unavailable;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
 use crate::replication::raft::membership::check_complete;
 use crate::replication::raft::network::peers::Peers;
-use crate::replication::reason::Reason;
 
 /// The pause before a leader is looked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

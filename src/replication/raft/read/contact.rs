@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::replication::outcome::Unavailable;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::Raft;
 use crate::replication::raft::membership::check_complete;
 use crate::replication::raft::node::shared::MemberShared;
-use crate::replication::reason::Reason;
 use crate::replication::watch::ContactMonitor;
 
 impl Raft {

@@ -7,11 +7,10 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Proof, ReadIndexResult, not_confirmed};
-use crate::replication::outcome::Unavailable;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::cluster::{Cluster, poll_until};
 use crate::replication::raft::network::message::{ReadIndexReply, ReadIndexRequest};
 use crate::replication::raft::network::{is_majority_with, other_voters};
-use crate::replication::reason::Reason;
 use crate::wire::PeerPath;
 
 /// The part of its lease that a leader relies on, in percent. The rest allows for clocks that run at different rates.

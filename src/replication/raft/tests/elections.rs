@@ -9,8 +9,8 @@ use super::super::format::rpc::AppendEntriesResponse;
 use super::super::types::Vote;
 use super::played::*;
 use super::{at, put};
+use crate::reason::Reason;
 use crate::replication::outcome::{ReadError, ReadOptions, WriteFailure};
-use crate::replication::reason::Reason;
 use crate::replication::status::Role;
 use crate::wire::{PeerPath, encode};
 

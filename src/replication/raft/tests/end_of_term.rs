@@ -9,7 +9,7 @@ use super::super::membership::transfer::transfer_to;
 use super::super::network::message::ReadIndexReply;
 use super::played::*;
 use super::put;
-use crate::replication::reason::Reason;
+use crate::reason::Reason;
 use crate::replication::status::Role;
 use crate::wire::{PeerPath, encode};
 

@@ -11,8 +11,8 @@ use super::super::format::rpc::AppendEntriesResponse::{Conflict, HigherVote, Suc
 use super::super::types::{LogEntry, Vote};
 use super::played::*;
 use super::{At, at, entry, put, write};
+use crate::reason::Reason;
 use crate::replication::outcome::ReadOptions;
-use crate::replication::reason::Reason;
 use crate::replication::status::{Condition, NodeState, Role};
 use crate::wire::{PeerPath, encode};
 

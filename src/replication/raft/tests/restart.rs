@@ -6,9 +6,9 @@ use tokio::time::sleep;
 
 use super::played::*;
 use super::{entry, write};
+use crate::reason::Reason;
 use crate::replication::outcome::{ReadError, ReadOptions};
 use crate::replication::raft::network::message::ReadIndexReply;
-use crate::replication::reason::Reason;
 use crate::wire::{PeekRequest, PeerPath, RefusalReason, encode};
 
 /// Keeps out a 404 for a key that the member had shown before it was started again.

@@ -21,6 +21,7 @@ use super::super::snapshot::record::Record;
 use super::super::types::{SnapshotMeta, StorageId, StoredMembership, Vote};
 use super::played::*;
 use super::{At, entry, log_id, put, write};
+use crate::reason::Reason;
 use crate::replication::outcome::{ReadError, ReadOptions};
 use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{
@@ -28,7 +29,6 @@ use crate::replication::raft::network::message::{
     RaftSnapshotPart, ReadIndexReply, ReadIndexRequest, SnapshotPartReply, WriteReply, WriteResult,
 };
 use crate::replication::raft::types::proposal::Operation;
-use crate::replication::reason::Reason;
 use crate::replication::status::Role;
 use crate::storage::frames::Frame;
 use crate::storage::testing::Folder;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::played::*;
 use super::put;
+use crate::reason::Reason;
 use crate::replication::outcome::WriteFailure;
-use crate::replication::reason::Reason;
 use crate::wire::PeerPath;
 
 const VALUE_BYTES: usize = 64 << 10;

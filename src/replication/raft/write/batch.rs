@@ -4,13 +4,13 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::arrival::Arrival;
-use crate::replication::outcome::{Committed, Unavailable, WriteFailure};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{Committed, WriteFailure};
 use crate::replication::raft::cluster::LEADER_POLL_INTERVAL;
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::network::message::WriteResult;
 use crate::replication::raft::types::proposal::size_bytes;
 use crate::replication::raft::types::{Outcome, WriteId};
-use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{Action, Store, Version};
 use crate::wire::TraceContext;

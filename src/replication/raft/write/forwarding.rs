@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep};
 use super::arrival::Arrival;
 use super::batch::{Attempted, InFlight, Pending, last_deadline};
 use super::origin::Origin;
-use crate::replication::outcome::{Unavailable, WriteFailure, millis};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{WriteFailure, millis};
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::network::forwarded::{ForwardedAction, ForwardedBatch};
 use crate::replication::raft::network::message::{WriteReply, WriteResult};
-use crate::replication::reason::Reason;
 use crate::wire::{PeerError, PeerPath, Refusal, RefusalReason};
 
 /// The part of a write's time that a forwarding node reserves for the leader's answer, at most. The leader then answers

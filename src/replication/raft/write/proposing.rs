@@ -16,12 +16,12 @@ use super::batch::{Attempted, Delivered, Failed, InFlight, fail_forwarded, last_
 use super::capacity::{Capacity, Room, bound_records};
 use super::origin::Origin;
 use super::sampling::record_row;
-use crate::replication::outcome::{OLDER_THAN_RECORDS, Unavailable, WriteFailure};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::{OLDER_THAN_RECORDS, WriteFailure};
 use crate::replication::raft::cluster::voters::RequiredAcks;
 use crate::replication::raft::cluster::{Cluster, Leader, poll_until};
 use crate::replication::raft::types::proposal::Proposal;
 use crate::replication::raft::types::{Command, Identified, LogId, Types};
-use crate::replication::reason::Reason;
 use intents::{Rehearsed, Resolver, must_confirm};
 
 /// One attempt of a leader to append a batch.

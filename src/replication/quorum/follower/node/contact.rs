@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::{FollowerCore, FollowerNode};
-use crate::replication::outcome::Unavailable;
-use crate::replication::reason::Reason;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::watch::ContactMonitor;
 use crate::store::Version;
 use crate::wire::{Addressee, HeardLeader, PeekReply, PeekRequest, PeerError, PeerPath, RefusalReason, call};

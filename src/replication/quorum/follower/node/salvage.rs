@@ -2,9 +2,8 @@
 
 use super::FollowerNode;
 use crate::mode::Mode;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
-use crate::replication::outcome::Unavailable;
-use crate::replication::reason::Reason;
 
 impl FollowerNode {
     /// Opens a view of a store that gets no entries: it was loaded from disk, or its leader is gone. Its gaps will not close, so

@@ -3,10 +3,10 @@
 
 use crate::input::QuorumSize;
 use crate::mode::Durability;
-use crate::replication::outcome::{Unavailable, WriteFailure};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::WriteFailure;
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::leader::{Core, Shared};
-use crate::replication::reason::Reason;
 
 impl Shared {
     /// The number of followers that a write waits for: those that it asks for, or else W.

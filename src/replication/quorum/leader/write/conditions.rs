@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use super::NotStored;
 use super::precondition::{FailedPrecondition, precondition};
 use crate::mode::Durability;
-use crate::replication::outcome::{Unavailable, WriteFailure};
+use crate::reason::{Reason, Unavailable};
+use crate::replication::outcome::WriteFailure;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::leader::wait::Waited;
 use crate::replication::quorum::leader::{Core, Shared};
-use crate::replication::reason::Reason;
 use crate::store::Operation;
 
 impl Shared {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Admitted, Stored, WriteOptions};
+use crate::reason::{Reason, Unavailable};
 use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, OLDER_THAN_RECORDS, Unavailable, WriteFailure, Written};
+use crate::replication::outcome::{Committed, OLDER_THAN_RECORDS, WriteFailure, Written};
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::leader::wait::Waited;
 use crate::replication::quorum::leader::{Core, Shared};
-use crate::replication::reason::Reason;
 use crate::store::consul::Report;
 use crate::store::{
     Companion, Decided, Draft, Entry, GroupLimits, Intent, RetryKey, Transaction, TransactionOutcome,

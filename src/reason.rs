@@ -4,6 +4,23 @@
 
 use std::fmt;
 
+/// Why a node cannot do its work now, in a word for programs and a sentence for people.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Unavailable {
+    /// For programs.
+    pub reason: Reason,
+    /// The cause, and what to do.
+    pub message: String,
+}
+
+impl Unavailable {
+    /// A reason and its explanation.
+    pub(crate) fn new(reason: Reason, message: impl Into<String>) -> Unavailable {
+        Unavailable { reason, message: message.into() }
+    }
+}
+
 /// Whether a write that was rejected for a reason is stored. The code of the error depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStored {
