@@ -5,14 +5,15 @@
 //! Imports go down the layers, never up or sideways, and a replication mode knows nothing of another.
 //!
 //! ```text
-//! 6  main · cli            serve · cluster · bench · commands for people
+//! 7  main · cli            serve · cluster · bench · commands for people
 //!    internals             for fuzz targets; a cargo feature, off by default
-//! 5  bench                 measures a cluster as its clients see it; a cargo feature
+//! 6  bench                 measures a cluster as its clients see it; a cargo feature
 //!    node                  composition root: builds store, replication and router; owns every task; start and stop
-//! 4  http          [axum]  routes <-> calls; the only place that knows status codes
-//! 3  replication           Replication { Quorum, Raft }: what a mode promises, and the outcomes that both return
+//! 5  http          [axum]  routes <-> calls; the only place that knows status codes
+//! 4  replication           Replication { Quorum, Raft }: what a mode promises, and the outcomes that both return
 //!      quorum              a fixed leader, W acknowledgements; followers may keep a journal on disk
 //!      raft    [openraft]  an elected leader; log and votes on disk
+//! 3  machine               what follows from the entries: watches, deadlines, the key history, the hash check
 //! 2  storage   [rusqlite]  a data directory: the log, its fsyncs, and the frames of snapshots
 //! 1  wire [reqwest] · observe [hdrhistogram] · tasks [tokio-util] · timer · config [envy]    independent of each other
 //! 0  store                 the versioned map, in the order of its keys; no clock, no task, no log
@@ -39,6 +40,7 @@ pub(crate) mod http;
 mod input;
 #[cfg(feature = "internals")]
 pub mod internals;
+pub mod machine;
 pub mod mode;
 mod net;
 pub mod node;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Replication;
-use super::key_history::HistoryUse;
 use super::outcome::WriteFailure;
 use crate::config::MemoryConfig;
+use crate::machine::key_history::HistoryUse;
 use crate::store::Footprint;
 use crate::units::format_size;
 

@@ -11,18 +11,14 @@
 
 pub mod backup;
 pub(crate) mod capacity;
-mod expiry;
 pub(crate) mod flow;
-pub(crate) mod hash_check;
 pub mod history;
 pub(crate) mod intents;
-pub mod key_history;
 pub(crate) mod measure;
 pub mod outcome;
 pub mod quorum;
 pub mod raft;
 pub mod status;
-pub mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +28,15 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::input::QuorumSize;
+use crate::machine::hash_check::HashCheck;
+use crate::machine::key_history::HistoryView;
+use crate::machine::watch::WatchPlace;
 use crate::observe::Acknowledgement;
 use crate::reason::{Reason, Unavailable};
 use crate::storage::StorageStatus;
-use crate::store::{Key, LeaseId, PointInTimeView, Store, Version};
+use crate::store::{Key, KeyChange, KeyState, LeaseId, PointInTimeView, Store, Version};
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
-use hash_check::HashCheck;
 use history::{Applied, LogError, LogPage, LogRange};
 use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
@@ -46,8 +44,7 @@ use outcome::{
     WriteFailure,
 };
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
-use status::{ClusterView, Condition, Role, Timing};
-use watch::WatchPlace;
+use status::{ClusterView, Role, Timing};
 
 /// A node's part in replication, whatever the mode. Cheap to clone.
 #[derive(Clone)]
@@ -223,23 +220,46 @@ impl Replication {
         }
     }
 
+    /// For a change without a time that has replaced a key with a TTL: the age that it has at least.
+    pub(crate) fn min_age(&self, change: &KeyChange) -> Option<Duration> {
+        match (self, &change.before) {
+            (Replication::Raft(raft), KeyState::Stored { ttl: Some(_), .. })
+                if change.applied_unix_ms == 0 =>
+            {
+                raft.min_age(change.version)
+            }
+            _ => None,
+        }
+    }
+
+    /// Opens this node's key history, with every change that was acknowledged before. A quorum-mode leader whose
+    /// followers are behind shows what is final nevertheless.
+    pub(crate) async fn key_history(&self) -> Result<HistoryView, ReadError> {
+        match self {
+            Replication::Quorum(quorum) => match quorum.confirm_listing(quorum.acks_of_a_write()).await {
+                Ok(()) | Err(ReadError::NotEnoughAcks { .. }) => quorum.key_history(),
+                Err(error) => Err(error),
+            },
+            // No key is empty.
+            Replication::Raft(raft) => match self.read("", self.linearizable()).await {
+                Ok(_) | Err(ReadError::KeyNotFound) => {
+                    raft.wait_for_ages().await;
+                    Ok(raft.key_history())
+                }
+                Err(error) => Err(error),
+            },
+        }
+    }
+
     /// The cluster as this node sees it.
     pub(crate) fn status(&self) -> ClusterView {
-        let mut status = match self {
+        let status = match self {
             Replication::Quorum(quorum) => quorum.status(),
             Replication::Raft(raft) => raft.status(),
         };
-        if let Some(conflict) = self.versions().conflict() {
-            if status.condition == Condition::Healthy {
-                status.condition = Condition::Degraded;
-            }
-            status.message = Some(match status.message {
-                Some(message) if message.contains(&conflict) => message,
-                Some(message) => format!("{conflict}; {message}"),
-                None => conflict,
-            });
-        }
-        self.hash_check().with_warning(status)
+        let conflict = self.versions().conflict();
+        let divergence = self.hash_check().warning(status.role == Role::Leader);
+        conflict.into_iter().chain(divergence).fold(status, ClusterView::degraded_above_all)
     }
 
     /// This node's part in the comparison of state hashes.

@@ -73,6 +73,19 @@ impl ClusterView {
         self
     }
 
+    /// Like [`ClusterView::degraded`], for a warning that comes first. The message may have it already.
+    pub(crate) fn degraded_above_all(mut self, warning: String) -> ClusterView {
+        if self.condition == Condition::Healthy {
+            self.condition = Condition::Degraded;
+        }
+        self.message = Some(match self.message {
+            Some(message) if message.contains(&warning) => message,
+            Some(message) => format!("{warning}; {message}"),
+            None => warning,
+        });
+        self
+    }
+
     /// The same without the read replicas: no write depends on one.
     pub(crate) fn without_replicas(&self) -> ClusterView {
         ClusterView {

@@ -20,15 +20,16 @@ const fn component(layer: u32, path: &'static str, dependency: Option<&'static s
 
 /// The diagram in `src/lib.rs`, from the top.
 const COMPONENTS: &[Component] = &[
-    component(6, "main", None),
-    component(6, "cli", None),
-    component(6, "internals", None),
-    component(5, "bench", None),
-    component(5, "node", None),
-    component(4, "http", Some("axum")),
-    component(3, "replication", None),
-    component(3, "replication::quorum", None),
-    component(3, "replication::raft", Some("openraft")),
+    component(7, "main", None),
+    component(7, "cli", None),
+    component(7, "internals", None),
+    component(6, "bench", None),
+    component(6, "node", None),
+    component(5, "http", Some("axum")),
+    component(4, "replication", None),
+    component(4, "replication::quorum", None),
+    component(4, "replication::raft", Some("openraft")),
+    component(3, "machine", None),
     component(2, "storage", Some("rusqlite")),
     component(1, "wire", Some("reqwest")),
     component(1, "observe", Some("hdrhistogram")),
@@ -204,7 +205,7 @@ fn the_diagram_in_lib_rs_is_this_table() {
     let lib = read("src/lib.rs");
     assert_eq!(drawn(&lib), table);
     assert_ne!(drawn(&lib.replace("[reqwest]", "[ureq]")), table);
-    assert_ne!(drawn(&lib.replace("//! 5  bench", "//! 4  bench")), table);
+    assert_ne!(drawn(&lib.replace("//! 6  bench", "//! 5  bench")), table);
     // Every module of the crate has its component, and every component is a module.
     let declared: BTreeSet<String> = Source::parse("", &lib).production.modules;
     let top: BTreeSet<String> = COMPONENTS

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::replication::key_history::HistoryView;
+use quorate::machine::key_history::HistoryView;
 use quorate::store::{KeyState, Version};
 
 use crate::json_text;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::replication::watch::{Filter, WatchPlace, Watched};
+use quorate::machine::watch::{Filter, WatchPlace, Watched};
 use quorate::store::{Entry, Purged, Recorded, Version};
 use tokio::time::{Instant, timeout_at};
 

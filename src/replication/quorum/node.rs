@@ -17,22 +17,22 @@ use super::follower::FollowerNode;
 use super::leader::Shared;
 use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, start};
 use crate::config::{Limits, MemoryConfig};
+use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
+use crate::machine::key_history::HistoryView;
+use crate::machine::watch::WatchPlace;
 use crate::mode::{Durability, Mode};
 use crate::observe::Acknowledgement;
 use crate::observe::fsyncs::TimedWrite;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
-use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::{LogError, LogPage, LogRange};
-use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
     Committed, Found, Page, ReadError, ReadOptions, Request, Write, WriteFailure, Written,
 };
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
-use crate::replication::watch::WatchPlace;
 use crate::storage::StorageStatus;
 use crate::store::{Action, Key, LeaseId, PROBE_PREFIX, Store, Version};
 use crate::tasks::Tasks;

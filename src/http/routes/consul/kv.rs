@@ -23,7 +23,7 @@ use crate::http::codec::response::{json, typed};
 use crate::http::routes::data::large::admit_trees;
 use crate::http::routes::data::list::{CHUNK_BYTES, Scan, cut_off};
 use crate::http::state::listing::ListingCut;
-use crate::replication::watch::Filter;
+use crate::machine::watch::Filter;
 use crate::security::Role;
 use crate::store::consul::{Item, Op, OpError, SessionId, Verb};
 use crate::store::{Entry, Intent, Key, Version, is_shown};

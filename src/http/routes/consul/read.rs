@@ -19,9 +19,9 @@ use super::headers::{INDEX, KNOWN_LEADER, LAST_CONTACT};
 use crate::http::codec::error::ApiError;
 use crate::http::routes::stopping::is_cut_off;
 use crate::http::server::departure::Departure;
+use crate::machine::watch::{Filter, Watched};
 use crate::reason::{Reason, Unavailable};
 use crate::replication::outcome::{ReadOptions, Reads, Write};
-use crate::replication::watch::{Filter, Watched};
 use crate::store::{Change, Entry, PROBE_PREFIX, Value, Version};
 use crate::units::parse_go_duration;
 

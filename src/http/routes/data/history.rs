@@ -19,9 +19,9 @@ use crate::http::openapi::errors::InputErrors;
 use crate::http::openapi::parameters::{Base64, HistoryId, HistoryIdHeader};
 use crate::http::routes::stopping::read_at_leader;
 use crate::http::turns::bulk_turn;
-use crate::replication::key_history::{HistorySlice, HistoryView};
+use crate::machine::key_history::{HistorySlice, HistoryView};
+use crate::machine::watch::Filter;
 use crate::replication::outcome::millis;
-use crate::replication::watch::Filter;
 use crate::store::{DeleteReason, Group, KeyChange, KeyState, Version};
 use crate::timer::unix_ms;
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::replication::hash_check::{Agreement, Findings, Mismatch};
+use crate::machine::hash_check::{Agreement, Findings, Mismatch};
 use crate::replication::outcome::millis;
 
 /// What the comparisons of the nodes' states have found, as far as this node knows.

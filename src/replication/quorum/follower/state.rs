@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use snapshot::StagedSnapshot;
 
 use crate::address::PeerUrl;
-use crate::replication::expiry::Expirations;
+use crate::machine::expiry::Expirations;
+use crate::machine::watch::Watches;
 use crate::replication::quorum::version_set::VersionSet;
-use crate::replication::watch::Watches;
 use crate::store::{AgeReport, Footprint, PointInTimeView, Store, Version};
 use crate::wire::{
     CompleteState, Epoch, Header, HeartbeatReply, HeartbeatRequest, HeldState, Incarnation, Membership,

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::{Core, LinkHandle, Phase, Shared};
+use crate::machine::watch::Gap;
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::{Additions, Plan};
 use crate::replication::quorum::tally::Tally;
 use crate::replication::quorum::{LeaderFile, LeaderSettings, PossibleLoss};
-use crate::replication::watch::Gap;
 use crate::store::{Ages, Version};
 use crate::wire::{Epoch, Incarnation, Member};
 

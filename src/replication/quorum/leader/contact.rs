@@ -1,8 +1,8 @@
 //! Whether this leader still has its quorum, which its watches depend on: without one, it may have been replaced unnoticed.
 
 use super::{Phase, Shared};
+use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
-use crate::replication::watch::ContactMonitor;
 
 impl Shared {
     /// Ends the watches whenever this leader is out of touch, until the node stops.

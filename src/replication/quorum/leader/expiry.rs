@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::Shared;
 use super::write::WriteOptions;
+use crate::machine::expiry::{DELETES_MAX, Leadership};
 use crate::mode::Durability;
-use crate::replication::expiry::{DELETES_MAX, Leadership};
 use crate::replication::intents::end_session;
 use crate::replication::outcome::Request;
 use crate::store::consul::{SessionEnd, SessionId};

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::wait::Waited;
 use super::{Core, Shared};
 use crate::input::QuorumSize;
+use crate::machine::key_history::HistoryView;
+use crate::machine::watch::WatchPlace;
 use crate::reason::Unavailable;
-use crate::replication::key_history::HistoryView;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, check_read_quorum};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
-use crate::replication::watch::WatchPlace;
 use crate::wire::{PeekReply, Refusal, RefusalReason, Success, follower_list_id};
 
 impl Shared {

@@ -2,9 +2,7 @@
 
 use super::Side;
 use crate::address::PeerUrl;
-use crate::replication::hash_check::{
-    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica,
-};
+use crate::machine::hash_check::{HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica};
 use crate::replication::quorum::leader::Phase;
 use crate::wire::{Addressee, PeerPath, call};
 

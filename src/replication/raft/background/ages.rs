@@ -19,9 +19,9 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::machine::expiry::Expirations;
+use crate::machine::hash_check::PeekOrHash;
 use crate::observe::REPEATED;
-use crate::replication::expiry::Expirations;
-use crate::replication::hash_check::PeekOrHash;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;

@@ -38,10 +38,10 @@ use super::types::proposal::{Operation, Proposal};
 use super::types::runtime;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
-use crate::replication::expiry::Expirations;
+use crate::machine::expiry::Expirations;
+use crate::machine::key_history::{Applying, KeyHistory};
+use crate::machine::watch::Watches;
 use crate::replication::history::Applied;
-use crate::replication::key_history::{Applying, KeyHistory};
-use crate::replication::watch::Watches;
 use crate::storage::disk::Disk;
 use crate::storage::{Database, Directory};
 use crate::store::{

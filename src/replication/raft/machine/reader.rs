@@ -7,10 +7,10 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 
 use super::outcomes::RecentOutcomes;
-use crate::replication::expiry::Expirations;
+use crate::machine::expiry::Expirations;
+use crate::machine::key_history::KeyHistory;
 use crate::replication::history::Applied;
 use crate::replication::history::OpOutcome;
-use crate::replication::key_history::KeyHistory;
 use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::{WriteId, runtime};
 use crate::store::{Group, KeptKeys, PointInTimeView, Store, Version};

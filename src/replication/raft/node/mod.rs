@@ -33,14 +33,15 @@ use super::read::{Proof, newest_of, peek};
 use super::types::settings::{Joining, Settings};
 use super::write::sampling::{peek_at, probe_reads, recorded_rows};
 use crate::config::MemoryConfig;
+use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
+use crate::machine::key_history::HistoryView;
+use crate::machine::watch::WatchPlace;
 use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 use crate::replication::capacity::MemoryUse;
-use crate::replication::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::replication::history::Applied;
-use crate::replication::key_history::HistoryView;
 use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
     Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Write,
@@ -48,7 +49,6 @@ use crate::replication::outcome::{
 };
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
-use crate::replication::watch::WatchPlace;
 use crate::storage::CommitStats;
 use crate::storage::StorageStatus;
 use crate::storage::disk::{disk_space, folder_bytes, needed_bytes};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::replication::expiry::Expirations;
+use crate::machine::expiry::Expirations;
+use crate::machine::watch::Watches;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::machine::Reader;
@@ -16,7 +17,6 @@ use crate::replication::raft::read::Reads;
 use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::write::Writes;
-use crate::replication::watch::Watches;
 use crate::storage::Database;
 use crate::storage::disk::Disk;
 use crate::tasks::Tasks;

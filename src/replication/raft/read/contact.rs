@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::Raft;
 use crate::replication::raft::membership::check_complete;
 use crate::replication::raft::node::shared::MemberShared;
-use crate::replication::watch::ContactMonitor;
 
 impl Raft {
     /// Starts the task that ends the watches whenever this member is out of touch.

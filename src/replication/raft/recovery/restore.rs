@@ -27,8 +27,8 @@ use openraft::EntryPayload;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::verify::check_snapshot;
+use crate::machine::hash_check::outvoted_at;
 use crate::replication::backup::{Restore, version_after_loss};
-use crate::replication::hash_check::outvoted_at;
 use crate::replication::raft::machine::Machine;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;

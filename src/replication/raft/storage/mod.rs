@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::{Disk, snapshot};
 use crate::config::Synchronous;
+use crate::machine::hash_check::outvoted_at;
 use crate::mode::Mode;
-use crate::replication::hash_check::outvoted_at;
 use crate::storage::{self, Contents};
 pub use crate::storage::{Database, OpenError, Opened};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::response::BytesAs;
 use crate::http::middleware::caller::Caller;
-use crate::replication::watch::{self, ChangeBatch, Filter, Watched};
+use crate::machine::watch::{self, ChangeBatch, Filter, Watched};
 use crate::security::Role;
 
 /// The narrowest filter for what `caller` may see of `asked`, and the caller by which its changes must still be filtered.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{FollowerCore, FollowerNode};
+use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
-use crate::replication::watch::ContactMonitor;
 use crate::store::Version;
 use crate::wire::{Addressee, HeardLeader, PeekReply, PeekRequest, PeerError, PeerPath, RefusalReason, call};
 

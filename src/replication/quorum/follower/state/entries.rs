@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::{Follower, HELD_RANGES_MAX};
-use crate::replication::expiry::Expirations;
+use crate::machine::expiry::Expirations;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{Companion, Entry, Feed, Group, Store, Version};
 use crate::wire::{Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success, WireEntry};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Complete, Follower};
+use crate::machine::watch::Gap;
 use crate::replication::quorum::version_set::VersionSet;
-use crate::replication::watch::Gap;
 use crate::store::{Ages, Checksum, Feed, Key, Store};
 use crate::wire::{
     Membership, Refusal, RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, Success,

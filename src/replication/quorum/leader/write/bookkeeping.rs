@@ -5,9 +5,9 @@ use tokio::time::Instant;
 
 use super::WriteOptions;
 use crate::address::PeerUrl;
+use crate::machine::key_history::Applying;
 use crate::mode::Mode;
 use crate::observe::NewRow;
-use crate::replication::key_history::Applying;
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::leader::{Core, Shared};
 use crate::replication::quorum::progress::Progress;

@@ -1,9 +1,7 @@
 //! What the comparison of state hashes needs of a member.
 
 use super::MemberShared;
-use crate::replication::hash_check::{
-    HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica,
-};
+use crate::machine::hash_check::{HashCheck, HashReply, HashRequest, Held, Participant, PeekOrHash, Replica};
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::membership::transfer::transfer_to;
 use crate::wire::PeerPath;

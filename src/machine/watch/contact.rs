@@ -76,8 +76,8 @@ mod tests {
 
     use super::*;
     use crate::config::Limits;
+    use crate::machine::watch::{Filter, Watched};
     use crate::reason::Reason;
-    use crate::replication::watch::{Filter, Watched};
 
     fn failure() -> Result<(), Unavailable> {
         Err(Unavailable::new(Reason::NoLeader, "no leader"))

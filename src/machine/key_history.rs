@@ -10,11 +10,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Replication;
-use super::outcome::ReadError;
 use crate::observe::REPEATED;
 use crate::store::{
-    Command, Companion, Entry, Group, KeyChange, KeyState, Replacement, Store, UndoLog, Version, command_of,
+    Command, Companion, Entry, Group, KeyChange, Replacement, Store, UndoLog, Version, command_of,
 };
 use crate::timer::unix_ms;
 
@@ -140,38 +138,5 @@ impl HistoryView {
             last = Some(change.version);
         }
         HistorySlice { changes, first: log.floor().max(self.after) + 1, next: older.peek().and(last) }
-    }
-}
-
-impl Replication {
-    /// For a change without a time that has replaced a key with a TTL: the age that it has at least.
-    pub(crate) fn min_age(&self, change: &KeyChange) -> Option<Duration> {
-        match (self, &change.before) {
-            (Replication::Raft(raft), KeyState::Stored { ttl: Some(_), .. })
-                if change.applied_unix_ms == 0 =>
-            {
-                raft.min_age(change.version)
-            }
-            _ => None,
-        }
-    }
-
-    /// Opens this node's key history, with every change that was acknowledged before. A quorum-mode leader whose
-    /// followers are behind shows what is final nevertheless.
-    pub(crate) async fn key_history(&self) -> Result<HistoryView, ReadError> {
-        match self {
-            Replication::Quorum(quorum) => match quorum.confirm_listing(quorum.acks_of_a_write()).await {
-                Ok(()) | Err(ReadError::NotEnoughAcks { .. }) => quorum.key_history(),
-                Err(error) => Err(error),
-            },
-            // No key is empty.
-            Replication::Raft(raft) => match self.read("", self.linearizable()).await {
-                Ok(_) | Err(ReadError::KeyNotFound) => {
-                    raft.wait_for_ages().await;
-                    Ok(raft.key_history())
-                }
-                Err(error) => Err(error),
-            },
-        }
     }
 }

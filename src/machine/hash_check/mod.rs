@@ -38,7 +38,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::status::{ClusterView, Condition, Role};
 use crate::mode::Mode;
 use crate::observe::REPEATED;
 use crate::reason::{Reason, Unavailable};
@@ -199,22 +198,11 @@ impl HashCheck {
         self.check_trusted().map_err(|outvoted| Refusal::new(RefusalReason::Unavailable, outvoted.message))
     }
 
-    /// Adds mismatches to the status of the leader and of the nodes that differ.
-    pub(crate) fn with_warning(&self, mut status: ClusterView) -> ClusterView {
+    /// The warning about divergence, which the leader and the nodes that differ show in their status.
+    pub(crate) fn warning(&self, is_leader: bool) -> Option<String> {
         let findings = self.findings.lock();
-        if findings.mismatches.is_empty() || !(status.role == Role::Leader || findings.differs) {
-            return status;
-        }
-        if status.condition == Condition::Healthy {
-            status.condition = Condition::Degraded;
-        }
-        let warning = describe(&findings.mismatches, self.mode);
-        status.message = Some(match status.message {
-            Some(message) if message.contains(&warning) => message,
-            Some(message) => format!("{warning}; {message}"),
-            None => warning,
-        });
-        status
+        let is_shown = !findings.mismatches.is_empty() && (is_leader || findings.differs);
+        is_shown.then(|| describe(&findings.mismatches, self.mode))
     }
 
     /// Handles a request of the leader, which sends them to itself too.
