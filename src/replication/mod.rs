@@ -83,7 +83,7 @@ impl Replication {
 
     /// Carries out a change and waits for its quorum. Every change of the data enters here.
     ///
-    /// At a quorum-mode leader, it goes on to `Shared::submit` in `quorum/leader/write.rs`.
+    /// At a quorum-mode leader, it goes on to `Leader::submit` in `quorum/leader/write.rs`.
     pub(crate) async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         match self {
             Replication::Quorum(quorum) => quorum.submit(request).await,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::delay::DelayRange;
 use super::follower::FollowerNode;
-use super::leader::Shared;
+use super::leader::Leader;
 use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, start};
 use crate::config::{Limits, MemoryConfig};
 use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
@@ -46,7 +46,7 @@ use crate::wire::{
 pub struct Quorum(Arc<Side>);
 
 enum Side {
-    Leader(Arc<Shared>),
+    Leader(Arc<Leader>),
     Follower(Box<FollowerNode>),
 }
 
@@ -59,7 +59,7 @@ impl Quorum {
         cluster_name: Option<String>,
         env: Environment,
     ) -> Quorum {
-        let mut shared = Shared::new(settings, durability, memory, env);
+        let mut shared = Leader::new(settings, durability, memory, env);
         shared.cluster_name = cluster_name;
         let shared = Arc::new(shared);
         shared.env.tasks.spawn_until_stopped("recovery", start::recover(shared.clone()));
@@ -104,7 +104,7 @@ impl Quorum {
         }
     }
 
-    /// The version of a key at a follower of this leader: see [`Shared::peek_at`].
+    /// The version of a key at a follower of this leader: see [`Leader::peek_at`].
     pub(crate) async fn peek_at(&self, follower: Arc<str>, key: Key) -> Option<Version> {
         match &*self.0 {
             Side::Leader(shared) => shared.peek_at(follower, key).await,
@@ -193,7 +193,7 @@ impl Quorum {
         }
     }
 
-    /// See [`Shared::timed_writes`]. A follower has none.
+    /// See [`Leader::timed_writes`]. A follower has none.
     pub(crate) fn timed_writes(&self) -> Vec<TimedWrite> {
         match &*self.0 {
             Side::Leader(shared) => shared.timed_writes(),
@@ -217,7 +217,7 @@ impl Quorum {
         }
     }
 
-    /// See [`Shared::wait_for_start`]. `needed` gets the number of all followers. At a follower nothing waits,
+    /// See [`Leader::wait_for_start`]. `needed` gets the number of all followers. At a follower nothing waits,
     /// because its clients can ask another node.
     pub(crate) fn wait_for_start(&self, needed: impl FnOnce(usize) -> usize) -> Option<BoxFuture<'_, ()>> {
         match &*self.0 {

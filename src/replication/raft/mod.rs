@@ -31,7 +31,7 @@
 //! 2. *No amnesia.* A node does not start if its database has lost state that it has acknowledged
 //!    ([`crate::storage::HighWaterMark`]).
 //! 3. *Decided when applied.* Every member computes the same version, the same `if_version` result and the same outcome
-//!    of a delete when it applies an entry ([`machine`]).
+//!    of a delete when it applies an entry ([`applier`]).
 //! 4. *Every write has an identity* and is applied once, however often it is sent (`types::dedup`, `write::origin`). A write whose
 //!    outcome is unknown is sent again until `WRITE_TIMEOUT` (`write::delivery`), and is never reported as refused.
 //! 5. *A read joins only a confirmation round that began after the read arrived* (`read`).
@@ -52,7 +52,7 @@
 //! | below openraft | |
 //! |---|---|
 //! | `storage` | the log and the vote in the database of [`crate::storage`] |
-//! | `machine`, `snapshot` | the state machine over the store, and its files |
+//! | `applier`, `snapshot` | applies the log to the store, and saves the result |
 //! | `network` | messages between members, over [`crate::wire::Transport`] |
 //! | `types`, `format` | the types that openraft is configured with, and their JSON |
 //!
@@ -61,12 +61,12 @@
 //! All data is in memory as well as on disk. openraft starts tasks of its own, which end with [`Raft`] but are not
 //! started through [`crate::tasks::Tasks`]. Members trust each other.
 
+pub(crate) mod applier;
 mod background;
 mod cluster;
 mod format;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
-pub(crate) mod machine;
 mod membership;
 mod network;
 mod node;
@@ -96,7 +96,7 @@ pub(crate) use types::settings::Lookup;
 pub use types::settings::{Joining, Settings};
 
 /// Consensus.
-type Consensus = openraft::Raft<types::Types, machine::Machine>;
+type Consensus = openraft::Raft<types::Types, applier::Applier>;
 
 /// The world around a member: replaced by a simulation in tests.
 #[derive(Clone)]

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Core, LinkHandle, Phase, Shared};
+use super::{Core, Leader, LinkHandle, Phase};
 use crate::observe::Delivery;
 use crate::replication::quorum::tally::{Reached, Tally};
 use crate::store::Version;
 use crate::wire::{Epoch, Incarnation};
 
-impl Shared {
+impl Leader {
     /// Records that `link`'s follower has stored these versions, and wakes the clients whose quorum is now
     /// reached. `delivery` has the times of the sampled ones.
     pub(crate) fn acked(

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::Instant;
 
-use super::{Core, LinkHandle, Phase, Shared};
+use super::{Core, Leader, LinkHandle, Phase};
 use crate::machine::watch::Gap;
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
@@ -69,7 +69,7 @@ impl Core {
     }
 }
 
-impl Shared {
+impl Leader {
     /// Begins the epoch, now that the store is filled. Its keys have these `ages`, and watches of the last
     /// leader resume across `gap`.
     pub(crate) fn begin(&self, plan: Plan, findings: Findings, ages: Ages, gap: Option<Gap>) {

@@ -1,11 +1,11 @@
 //! The leader's limits on memory. It stores a write under the lock under which it checks them, so writes in flight count.
 
-use super::Shared;
+use super::Leader;
 use crate::replication::capacity::{MemoryUse, check_growth};
 use crate::replication::outcome::WriteFailure;
 use crate::store::{Entry, Version, data_bytes, growth};
 
-impl Shared {
+impl Leader {
     /// What fills the leader's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let log = self.core.lock().backlog.bytes();

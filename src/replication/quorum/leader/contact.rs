@@ -1,10 +1,10 @@
 //! Whether this leader still has its quorum, which its watches depend on: without one, it may have been replaced unnoticed.
 
-use super::{Phase, Shared};
+use super::{Leader, Phase};
 use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
 
-impl Shared {
+impl Leader {
     /// Ends the watches whenever this leader is out of touch, until the node stops.
     pub(crate) async fn monitor_contact(&self) {
         let mut monitor = ContactMonitor::new(self.watches.clone(), self.settings.limits.down_after());

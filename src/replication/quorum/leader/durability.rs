@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::wait::Waited;
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::mode::Durability;
 use crate::observe::fsyncs::TimedWrite;
 use crate::reason::{Reason, Unavailable};
@@ -21,7 +21,7 @@ use crate::wire::Incarnation;
 const SYNCS_PER_TAIL: u64 = 4;
 
 /// Ends a wait for a sync when its request is dropped.
-struct Waiting<'a>(&'a Shared, Ticket);
+struct Waiting<'a>(&'a Leader, Ticket);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -29,7 +29,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Shared {
+impl Leader {
     /// `DURABILITY`.
     pub(crate) fn default_durability(&self) -> Durability {
         self.membership.disk.durability

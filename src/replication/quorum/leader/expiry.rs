@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Shared;
+use super::Leader;
 use super::write::WriteOptions;
 use crate::machine::expiry::{DELETES_MAX, Leadership};
 use crate::mode::Durability;
@@ -13,7 +13,7 @@ use crate::store::{
     Comparison, DueChange, Expected, Graces, Operation, Transaction, TransactionOp, lease_of,
 };
 
-impl Shared {
+impl Leader {
     /// Applies expiries while clients can write, and so keep their leases alive. Never ends.
     pub(crate) async fn expire(self: Arc<Self>, graces: Graces) {
         let leadership = || if self.ready().is_ok() { Leadership::Own } else { Leadership::Vacant };

@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use super::write::{Admitted, Stored, WriteOptions};
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::mode::Durability;
 use crate::reason::Unavailable;
 use crate::replication::quorum::backlog::Size;
@@ -38,7 +38,7 @@ pub(super) struct Leftovers {
     last_detached: Version,
 }
 
-impl Shared {
+impl Leader {
     /// The ties and their bytes that one group may delete, each with its key. It takes half of the tail at most, or other writes
     /// could keep it out for ever.
     fn page_limits(&self) -> (usize, usize) {

@@ -1,6 +1,6 @@
 //! The answers and followers that a starting leader waits for, and how an operator lets it go on without them.
 
-use super::{Adopted, Core, Phase, Shared};
+use super::{Adopted, Core, Leader, Phase};
 use crate::address::PeerUrl;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Lineage;
@@ -10,7 +10,7 @@ use crate::replication::status::Obstacle;
 use crate::replication::status::advice::{force_recovery, start_followers};
 use crate::wire::Epoch;
 
-impl Shared {
+impl Leader {
     /// Where the data of this leader comes from; `None` unless it serves.
     pub(crate) fn lineage(&self) -> Option<Lineage> {
         let core = self.core.lock();

@@ -1,11 +1,11 @@
 //! Which nodes count as followers of this leader. `record/roster.rs` has the steps that let a new one in.
 
-use super::{Core, Phase, Shared};
+use super::{Core, Leader, Phase};
 use crate::replication::quorum::progress::{LinkState, Progress};
 use crate::replication::quorum::record::FollowerView;
 use crate::wire::{Epoch, HeldState, Member, Origin, PromiseRequest};
 
-impl Shared {
+impl Leader {
     /// Asks a follower to follow `epoch`, which writes data of `origin`. With [`Epoch::ZERO`] it only asks what that holds.
     pub(crate) fn promise_request(&self, epoch: Epoch, origin: Option<Origin>) -> PromiseRequest {
         PromiseRequest {

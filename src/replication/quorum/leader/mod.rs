@@ -112,7 +112,7 @@ pub(super) struct LinkHandle {
 }
 
 /// The state that the leader's tasks and requests share.
-pub(super) struct Shared {
+pub(super) struct Leader {
     /// The builds of the followers.
     pub versions: Versions,
     pub(super) settings: LeaderSettings,
@@ -175,14 +175,14 @@ impl LinkHandle {
     }
 }
 
-impl Shared {
+impl Leader {
     /// A leader that recovers and has no store yet.
     pub(super) fn new(
         settings: LeaderSettings,
         durability: Durability,
         memory: MemoryConfig,
         env: Environment,
-    ) -> Shared {
+    ) -> Leader {
         let mut rng = fastrand::Rng::with_seed(env.seed);
         let incarnation = Incarnation(rng.u64(1..));
         let membership = Membership {
@@ -217,7 +217,7 @@ impl Shared {
             leftovers: Leftovers::default(),
         };
 
-        Shared {
+        Leader {
             versions: env.transport.versions(),
             waiting_reads: WaitingReads::new(settings.limits.max_waiting_reads),
             watches: Watches::new(&settings.limits),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::Shared;
+use super::Leader;
 use super::write::WriteOptions;
 use crate::mode::Durability;
 use crate::replication::measure::prober::probe;
@@ -15,7 +15,7 @@ use crate::wire::{Addressee, PeekReply, PeekRequest, PeerPath, call};
 /// Keys that are written to.
 const PROBE_KEYS: u64 = 16;
 
-impl Shared {
+impl Leader {
     /// Reads followers `reads_per_s` times a second, to measure how stale they are.
     pub(crate) async fn probe_reads(self: Arc<Self>, reads_per_s: u32) {
         let (observer, timer) = (self.env.observer.clone(), self.env.timers.timer());

@@ -7,10 +7,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::wait::Waited;
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::reason::{Reason, Unavailable};
 
-impl Shared {
+impl Leader {
     /// Changes W. The change goes on if the caller is cancelled.
     pub(crate) async fn set_write_quorum(self: &Arc<Self>, quorum: usize) -> Result<(), Unavailable> {
         let shared = self.clone();

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use tokio::time::Instant;
 
 use super::wait::Waited;
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::input::QuorumSize;
 use crate::machine::key_history::HistoryView;
 use crate::machine::watch::WatchPlace;
@@ -16,7 +16,7 @@ use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::wire::{PeekReply, Refusal, RefusalReason, Success, follower_list_id};
 
-impl Shared {
+impl Leader {
     /// Reads a key from the leader's store, whether the write was acknowledged or not.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
         if !self.is_serving.load(Ordering::Acquire) || self.hash_check.is_outvoted() {

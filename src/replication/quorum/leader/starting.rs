@@ -11,13 +11,13 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::wait::Waited;
-use super::{Core, Phase, Shared};
+use super::{Core, Leader, Phase};
 
 /// Counted from the leader's start. It covers the default `RECOVERY_WAIT` and the catch-up after it, and ends
 /// before the 5 s that clients commonly allow.
 pub(super) const START_WAIT: Duration = Duration::from_secs(4);
 
-impl Shared {
+impl Leader {
     /// The wait until this leader serves and `followers` are in sync, if a request should wait for that.
     pub(crate) fn wait_for_start(&self, followers: usize) -> Option<BoxFuture<'_, ()>> {
         // It begins to serve with W followers in sync. That spares most requests the clock and the lock.

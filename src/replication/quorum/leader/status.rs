@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::write::serving_bits;
-use super::{Core, Phase, Shared};
+use super::{Core, Leader, Phase};
 use crate::mode::{Durability, Mode};
 use crate::reason::Unavailable;
 use crate::replication::history::{
@@ -22,7 +22,7 @@ use crate::replication::status::{
 use crate::store::{Entry, Group, Version};
 use crate::wire::WireEntry;
 
-impl Shared {
+impl Leader {
     pub(crate) fn status(&self) -> ClusterView {
         let core = self.core.lock();
         let (condition, message) = self.condition(&core);

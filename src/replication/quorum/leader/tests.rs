@@ -59,7 +59,7 @@ pub(crate) fn incarnation(n: usize) -> Incarnation {
 }
 
 /// A leader that recovers: no links yet, nothing stored.
-pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -> Arc<Shared> {
+pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -> Arc<Leader> {
     let followers = (0..followers).map(url).collect();
     let settings = LeaderSettings {
         leader: LeaderConfig {
@@ -93,11 +93,11 @@ pub(crate) fn recovering(followers: usize, write_quorum: usize, max_tail: u64) -
         observer: Observer::default(),
         faults: Faults::default(),
     };
-    Arc::new(Shared::new(settings, Durability::Memory, MemoryConfig::UNLIMITED, env))
+    Arc::new(Leader::new(settings, Durability::Memory, MemoryConfig::UNLIMITED, env))
 }
 
 /// A leader that serves, its followers complete and up, and one link more, to a follower of an earlier list.
-pub(crate) fn serving(followers: usize, write_quorum: usize, max_tail: u64) -> Arc<Shared> {
+pub(crate) fn serving(followers: usize, write_quorum: usize, max_tail: u64) -> Arc<Leader> {
     let shared = recovering(followers, write_quorum, max_tail);
     let mut core = shared.core.lock();
     core.phase = Phase::Serving;
@@ -118,7 +118,7 @@ pub(crate) fn serving(followers: usize, write_quorum: usize, max_tail: u64) -> A
 }
 
 /// Follower `link` stages snapshot `number` of all there is.
-fn stage(shared: &Shared, link: usize, number: u64) {
+fn stage(shared: &Leader, link: usize, number: u64) {
     let mut core = shared.core.lock();
     let version = core.version;
     let progress = &mut core.progress[link];
@@ -133,13 +133,13 @@ pub(crate) fn put(key: &str, value: Option<&str>) -> Operation {
 }
 
 /// Stores a write at W; gives its version and where the answer will be.
-pub(crate) fn store(shared: &Shared, write: Operation) -> (Version, oneshot::Receiver<usize>) {
+pub(crate) fn store(shared: &Leader, write: Operation) -> (Version, oneshot::Receiver<usize>) {
     try_store(shared, write, shared.write_quorum()).expect("it is stored")
 }
 
 /// The reason, if it was refused.
 fn try_store(
-    shared: &Shared,
+    shared: &Leader,
     write: Operation,
     quorum: usize,
 ) -> Result<(Version, oneshot::Receiver<usize>), &'static str> {
@@ -153,7 +153,7 @@ fn try_store(
 }
 
 /// Stores values for these keys as one group, whether there is room for them or not.
-fn append(shared: &Shared, keys: &[&str]) {
+fn append(shared: &Leader, keys: &[&str]) {
     let mut core = shared.core.lock();
     let entries = keys.iter().zip(core.version + 1..).map(|(key, version)| {
         let change = Change::put(Value::from_json_text("1"));
@@ -164,12 +164,12 @@ fn append(shared: &Shared, keys: &[&str]) {
     shared.append(&mut core, admitted, WriteOptions::OWN, Instant::now());
 }
 
-pub(crate) fn ack(shared: &Shared, link: usize, version: Version) {
+pub(crate) fn ack(shared: &Leader, link: usize, version: Version) {
     shared.acked(link, incarnation(link), &[version], None);
 }
 
 /// A moment later these followers confirm the leader, in the round that was asked for last.
-async fn confirm(shared: &Shared, links: &[usize]) {
+async fn confirm(shared: &Leader, links: &[usize]) {
     sleep(Duration::from_millis(10)).await;
     let mut core = shared.core.lock();
     let round = core.record.round();
@@ -179,7 +179,7 @@ async fn confirm(shared: &Shared, links: &[usize]) {
 }
 
 /// Everything that must be the same after a refusal as before.
-fn stored(shared: &Shared) -> (Version, Version, Vec<Entry>) {
+fn stored(shared: &Leader) -> (Version, Version, Vec<Entry>) {
     let core = shared.core.lock();
     (core.version, core.backlog.next(), shared.store.snapshot_page(None, usize::MAX))
 }
@@ -448,7 +448,7 @@ fn a_write_built_on_a_transaction_depends_on_it_however_late() {
     );
 }
 
-fn newest_dependencies(shared: &Shared) -> Vec<Dependency> {
+fn newest_dependencies(shared: &Leader) -> Vec<Dependency> {
     let core = shared.core.lock();
     let first = core.backlog.get(core.version).unwrap().group().first;
     core.backlog.get(first).unwrap().depends_on().to_vec()

@@ -2,7 +2,7 @@
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::mode::Durability;
 use crate::reason::Unavailable;
 use crate::replication::quorum::dependency::Dependency;
@@ -27,7 +27,7 @@ impl Waited {
     }
 }
 
-impl Shared {
+impl Leader {
     /// The number of complete followers that hold what an answer depends on.
     pub(super) fn holders(&self, core: &Core, dependency: Dependency) -> usize {
         self.members(core).iter().filter(|p| p.is_complete() && dependency.is_within(p.held())).count()

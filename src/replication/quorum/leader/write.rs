@@ -13,7 +13,7 @@ use std::slice;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Core, Shared};
+use super::{Core, Leader};
 use crate::mode::Durability;
 use crate::reason::Unavailable;
 use crate::replication::outcome::{Committed, Request, WriteFailure, Written};
@@ -25,7 +25,7 @@ pub(super) use bookkeeping::serving_bits;
 use precondition::FailedPrecondition;
 use transaction::Source;
 
-impl Shared {
+impl Leader {
     /// Carries out any change and waits for its quorum. `durability` is the one in effect for the request.
     pub(crate) async fn submit(
         &self,

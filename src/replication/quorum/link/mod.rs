@@ -20,7 +20,7 @@ mod sync;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::leader::{Core, LinkHandle, Phase, Shared};
+use super::leader::{Core, Leader, LinkHandle, Phase};
 use super::progress::LinkState;
 use crate::address::PeerUrl;
 use crate::wire::{Addressee, Incarnation, PeerError, PeerPath, Refusal, RefusalReason, call};
@@ -29,7 +29,7 @@ use crate::wire::{Addressee, Incarnation, PeerError, PeerPath, Refusal, RefusalR
 const RETRY_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Starts the tasks of link `index`.
-pub(super) fn start(shared: &Arc<Shared>, index: usize) {
+pub(super) fn start(shared: &Arc<Leader>, index: usize) {
     let tasks = &shared.env.tasks;
     let link = || Link { shared: shared.clone(), index };
     let stream = link();
@@ -44,7 +44,7 @@ pub(super) fn start(shared: &Arc<Shared>, index: usize) {
 
 /// One task's view of its link.
 struct Link {
-    shared: Arc<Shared>,
+    shared: Arc<Leader>,
     index: usize,
 }
 

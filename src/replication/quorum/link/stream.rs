@@ -154,7 +154,7 @@ impl Link {
     }
 
     /// Sends a batch to `/replicate`. The follower receives it in `reply` (`http/routes/peer/mod.rs`), and
-    /// its response comes back through `report` to `Shared::acked` (`leader/acks.rs`).
+    /// its response comes back through `report` to `Leader::acked` (`leader/acks.rs`).
     async fn send(&self, mut batch: Box<Batch>, timeout: Duration) -> Exchange {
         self.shared.env.observer.counted().batches.record(batch.versions.len());
 

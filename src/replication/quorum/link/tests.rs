@@ -8,7 +8,7 @@ use crate::store::AgeReport;
 use crate::wire::{PromiseReply, Success};
 
 /// The promise of a blank follower without a disk, in its start `n`.
-fn promise(shared: &Shared, n: usize) -> PromiseReply {
+fn promise(shared: &Leader, n: usize) -> PromiseReply {
     PromiseReply {
         directory: None,
         ages: AgeReport::default(),

@@ -7,7 +7,7 @@
 //! 2. Pull the base's whole store, and from the others what is newer. They have promised, so what they hold does not change.
 //!    One that goes away meanwhile is asked again, and the decision made again.
 //! 3. Make the links. They bring every follower up to date from a snapshot, and the leader serves once enough of them
-//!    are complete (`Shared::serve_if_ready`).
+//!    are complete (`Leader::serve_if_ready`).
 
 mod ask;
 mod pull;
@@ -22,7 +22,7 @@ use futures::stream::FuturesUnordered;
 use rival::Rival;
 use tokio::time::{Instant, sleep_until};
 
-use super::leader::{Adopted, Findings, Phase, Shared};
+use super::leader::{Adopted, Findings, Leader, Phase};
 use super::recovery::decide::{Adoption, decide};
 use super::recovery::{Additions, Answers, Cluster, Mismatch, Plan, Wait, explain};
 use super::{PossibleLoss, link};
@@ -35,7 +35,7 @@ use crate::store::{Ages, Graces, Version};
 use crate::wire::{Epoch, Membership, Origin, Roster};
 
 /// Recovers, then starts the links.
-pub(crate) async fn recover(shared: Arc<Shared>) {
+pub(crate) async fn recover(shared: Arc<Leader>) {
     Recovery::new(&shared).run().await;
 }
 
@@ -43,7 +43,7 @@ pub(crate) async fn recover(shared: Arc<Shared>) {
 const PULL_TIMEOUT_FACTOR_MAX: u32 = 32;
 
 struct Recovery<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Arc<Leader>,
     epoch: Epoch,
     /// The end of `RECOVERY_WAIT`.
     wait_until: Instant,
@@ -69,7 +69,7 @@ struct Recovery<'a> {
 }
 
 impl<'a> Recovery<'a> {
-    fn new(shared: &'a Arc<Shared>) -> Recovery<'a> {
+    fn new(shared: &'a Arc<Leader>) -> Recovery<'a> {
         let epoch = Epoch { number: (shared.env.unix_ms)(), leader: shared.incarnation };
         shared.core.lock().epoch = epoch;
         let roster = Some(Roster { name: shared.cluster_name.clone(), ..Roster::default() });

@@ -34,7 +34,7 @@ fn adoption(requirements: Vec<Membership>, loss_accepted: bool) -> Adoption {
 }
 
 /// Followers 0 to 5 have answered, each under the address of its own.
-fn recovery(shared: &Arc<Shared>) -> Recovery<'_> {
+fn recovery(shared: &Arc<Leader>) -> Recovery<'_> {
     let mut recovery = Recovery::new(shared);
     recovery.answers = (0..6)
         .map(|n| {

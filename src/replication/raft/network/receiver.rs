@@ -23,6 +23,7 @@ use super::message::{PartRecord, RaftSnapshotPart, SnapshotPartReply};
 use super::peers::{Peers, StopReason};
 use super::{agrees_to_takeover, is_passed_over, is_probe};
 use crate::replication::raft::Consensus;
+use crate::replication::raft::applier::Reader;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::cluster::state::read_state;
 use crate::replication::raft::format::rpc::{
@@ -30,7 +31,6 @@ use crate::replication::raft::format::rpc::{
     VoteResponse,
 };
 use crate::replication::raft::format::unknown::explain_refusal;
-use crate::replication::raft::machine::Reader;
 use crate::replication::raft::snapshot::IncomingSnapshot;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::types::{LogId, Types, Vote};

@@ -28,13 +28,13 @@ use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::intents::end_session;
 use crate::replication::outcome::Request;
 use crate::replication::outcome::millis;
+use crate::replication::raft::applier::Applier;
 use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
 use crate::replication::raft::background::event_log;
 use crate::replication::raft::background::{ages, failover, slow_elections, snapshot_repair};
 use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::cluster::{Cluster, roles};
-use crate::replication::raft::machine::Machine;
 use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::resign;
 use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
@@ -140,12 +140,12 @@ pub(crate) async fn start(
         tracing::warn!("RESTORE_FROM is not used: this node has joined a cluster that was there already");
     }
     let loaded = load(&settings, &env, opened, &new_cluster_id, restore).await.map_err(failed)?;
-    let LoadedFolder { database, identity, facts, machine } = loaded;
+    let LoadedFolder { database, identity, facts, applier } = loaded;
     let storage_id = identity.storage_id;
     let peers = Arc::new(peers_of(&identity));
-    let machine = machine.with_key_history(memory.key_history_bytes, peers.current_flag());
+    let applier = applier.with_key_history(memory.key_history_bytes, peers.current_flag());
 
-    let (snapshots, reader, watches) = (machine.snapshots(), machine.reader(), machine.watches());
+    let (snapshots, reader, watches) = (applier.snapshots(), applier.reader(), applier.watches());
     let expirations = reader.expirations.clone();
     env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
     let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
@@ -167,7 +167,7 @@ pub(crate) async fn start(
         metrics: metrics.clone(),
     };
     let config = Arc::new(config(&settings).map_err(|error| failed(error.to_string()))?);
-    let core = Consensus::new(storage_id, config, network, log.clone(), machine).await;
+    let core = Consensus::new(storage_id, config, network, log.clone(), applier).await;
     let core = core.map_err(|error| failed(error.to_string()))?;
     metrics.get_or_init(|| core.metrics());
     let roles = roles::track(&core, &env.tasks);
@@ -248,7 +248,7 @@ struct LoadedFolder {
     database: Arc<Database>,
     identity: Identity,
     facts: Facts,
-    machine: Machine,
+    applier: Applier,
 }
 
 /// Returns true if the folder holds nothing, and nothing was begun there.
@@ -279,13 +279,13 @@ async fn load(
     // This comes before the machine opens the snapshot in the folder, because a restore replaces it.
     let (identity, mut facts) = restore(founder, &database, identity, facts, wanted).await?;
     let database = Arc::new(database);
-    let machine = Machine::new(database.directory(), env.disk.clone()).map_err(|error| error.to_string())?;
-    let machine = machine.ordered_after(database.clone()).watched_by(Watches::new(&settings.limits));
-    let head = machine.snapshot_head();
+    let applier = Applier::new(database.directory(), env.disk.clone()).map_err(|error| error.to_string())?;
+    let applier = applier.ordered_after(database.clone()).watched_by(Watches::new(&settings.limits));
+    let head = applier.snapshot_head();
     // Checked before the log is repaired: only a snapshot of this cluster may decide which entries are removed.
     check_snapshot(&identity, &facts, head.as_ref())?;
     drop_conflicting_tail(&database, &mut facts, head.as_ref()).await.map_err(|error| error.to_string())?;
-    Ok(LoadedFolder { database, identity, facts, machine })
+    Ok(LoadedFolder { database, identity, facts, applier })
 }
 
 /// Finds this node's cluster if the folder does not name it, and forms one if `BOOTSTRAP` leaves no node to ask.

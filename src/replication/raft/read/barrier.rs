@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Reads;
 use crate::reason::{Reason, Unavailable};
+use crate::replication::raft::applier::Reader;
 use crate::replication::raft::cluster::Cluster;
-use crate::replication::raft::machine::Reader;
 use crate::replication::raft::membership::check_complete;
 use crate::replication::raft::network::peers::Peers;
 

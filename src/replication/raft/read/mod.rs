@@ -23,8 +23,8 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::applier::Reader;
 use super::cluster::Cluster;
-use super::machine::Reader;
 use super::network::message::RaftPeekReply;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::flow::window::{RoundTrips, Window};

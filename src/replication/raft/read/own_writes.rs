@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 use crate::replication::outcome::Reads;
-use crate::replication::raft::machine::Reader;
+use crate::replication::raft::applier::Reader;
 use crate::store::{
     Action, Change, Entry, Intent, Key, Transaction, TransactionOp, Version, is_shown, lease_of,
 };

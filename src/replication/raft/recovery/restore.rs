@@ -29,7 +29,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use super::verify::check_snapshot;
 use crate::machine::hash_check::outvoted_at;
 use crate::replication::backup::{Restore, version_after_loss};
-use crate::replication::raft::machine::Machine;
+use crate::replication::raft::applier::Applier;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
 use crate::replication::raft::storage::log::Log;
@@ -130,15 +130,15 @@ pub(crate) async fn restore(
     let loading = wanted.clone();
     let contents =
         founder.disk.work(move || loading.load().map_err(std::io::Error::other)).await.map_err(text)?;
-    let mut machine = Machine::new(&founder.directory, founder.disk.clone()).map_err(text)?;
+    let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
     let now_ms = match founder.disk {
         Disk::Threads => unix_ms(),
         // A simulation must repeat exactly.
         Disk::Simulated(_) => 0,
     };
-    machine.begin_with(contents.store, version.max(version_after_loss(now_ms)));
-    let founding = write_snapshot(&founder, machine, None, facts.vote, origin).await?;
+    applier.begin_with(contents.store, version.max(version_after_loss(now_ms)));
+    let founding = write_snapshot(&founder, applier, None, facts.vote, origin).await?;
     database.found(founding.clone()).await.map_err(text)?;
     tracing::info!(
         cluster_id = founding.cluster_id,
@@ -150,10 +150,10 @@ pub(crate) async fn restore(
     Ok(founded(identity, founding))
 }
 
-/// Step 2: the machine's state, with the founder as its only member, as the snapshot of the folder.
+/// Step 2: the applier's state, with the founder as its only member, as the snapshot of the folder.
 async fn write_snapshot(
     founder: &Founder<'_>,
-    mut machine: Machine,
+    mut applier: Applier,
     last: Option<LogId>,
     vote: Option<VoteRecord>,
     origin: FoundedOn,
@@ -171,10 +171,10 @@ async fn write_snapshot(
         log_id: LogId::new_term_index(through.term, through.index),
         payload: EntryPayload::Membership(membership),
     };
-    machine.apply(stream::iter([Ok((entry, None))])).await.map_err(text)?;
-    machine.get_snapshot_builder().await.unthrottled().build_snapshot().await.map_err(text)?;
+    applier.apply(stream::iter([Ok((entry, None))])).await.map_err(text)?;
+    applier.get_snapshot_builder().await.unthrottled().build_snapshot().await.map_err(text)?;
     // A running node continues with a longer log if a snapshot cannot be written. Here that is an error.
-    let written = machine.get_current_snapshot().await.map_err(text)?;
+    let written = applier.get_current_snapshot().await.map_err(text)?;
     let expected = Some(LogId::new_term_index(through.term, through.index));
     if written.is_none_or(|written| written.meta.last_log_id != expected) {
         return Err("the snapshot could not be written: check the directory's disk".to_owned());
@@ -349,7 +349,7 @@ async fn recover_opened(
         check_snapshot(identity, facts, head.map_err(|error| unreadable(text(error)))?.as_ref())
             .map_err(refused)?;
     }
-    let (mut machine, mut survivor) = read(disk, database, identity, facts).await.map_err(unreadable)?;
+    let (mut applier, mut survivor) = read(disk, database, identity, facts).await.map_err(unreadable)?;
     // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found.
     survivor.member.cluster_id.clone_from(&old_id);
     if accept_loss.is_none() {
@@ -374,32 +374,32 @@ async fn recover_opened(
     database.begin_founding(origin.clone()).await.map_err(|error| failed(text(error)))?;
     let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
     // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
-    machine.skip_versions(version_after_loss(unix_ms()));
-    let founding = write_snapshot(&founder, machine, Some(last), facts.vote, origin).await.map_err(failed)?;
+    applier.skip_versions(version_after_loss(unix_ms()));
+    let founding = write_snapshot(&founder, applier, Some(last), facts.vote, origin).await.map_err(failed)?;
     database.found(founding).await.map_err(|error| failed(text(error)))?;
     Ok(RecoveryOutcome::Recovered { survivor, cluster_id })
 }
 
-/// Loads the snapshot and the whole log into a machine, and reports what they hold. Changes nothing.
+/// Loads the snapshot and the whole log into an applier, and reports what they hold. Changes nothing.
 async fn read(
     disk: &Disk,
     database: &Arc<Database>,
     identity: &Identity,
     facts: &Facts,
-) -> Result<(Machine, Survivor), String> {
-    let mut machine = Machine::new(database.directory(), disk.clone()).map_err(text)?;
-    if let Some(held) = machine.get_current_snapshot().await.map_err(text)? {
-        machine.install_snapshot(&held.meta, held.snapshot).await.map_err(text)?;
+) -> Result<(Applier, Survivor), String> {
+    let mut applier = Applier::new(database.directory(), disk.clone()).map_err(text)?;
+    if let Some(held) = applier.get_current_snapshot().await.map_err(text)? {
+        applier.install_snapshot(&held.meta, held.snapshot).await.map_err(text)?;
     }
-    let applied = |machine: &Machine| machine.reader().applied();
+    let applied = |applier: &Applier| applier.reader().applied();
     let log = Log::new(database.clone(), facts, READ_BYTES, 0);
     let (_, end) = log.ends();
     let committed = facts.committed.map_or(0, |committed| committed.index);
-    let mut next = match applied(&machine).index {
+    let mut next = match applied(&applier).index {
         0 => log.ends().0,
         index => index + 1,
     };
-    let mut version_committed = applied(&machine).version;
+    let mut version_committed = applied(&applier).version;
     while next < end {
         // The committed entries end where a part ends, so that the version at their end is known.
         let part_end = if next <= committed { end.min(committed + 1) } else { end };
@@ -407,16 +407,16 @@ async fn read(
         let Some(last) = entries.last().map(|entry| entry.log_id.index) else {
             return Err(format!("the log has no entry {next}, and the snapshot ends before it"));
         };
-        machine
+        applier
             .apply(stream::iter(entries.into_iter().map(|entry| Ok((entry, None)))))
             .await
             .map_err(text)?;
         next = last + 1;
         if last <= committed {
-            version_committed = applied(&machine).version;
+            version_committed = applied(&applier).version;
         }
     }
-    let (last, membership) = machine.applied_state().await.map_err(text)?;
+    let (last, membership) = applier.applied_state().await.map_err(text)?;
     let Some(last) = last else { return Err("there is neither a snapshot nor a log".to_owned()) };
     let nodes = membership.membership().nodes();
     let (mut member, mut others) = (None, Vec::new());
@@ -435,11 +435,11 @@ async fn read(
         term: facts.vote.map_or(0, |vote| vote.term),
         last: LogPosition { term: last.leader_id.term, index: last.index },
         committed,
-        version: applied(&machine).version,
+        version: applied(&applier).version,
         version_committed,
         was_member: identity.was_member,
     };
-    Ok((machine, survivor))
+    Ok((applier, survivor))
 }
 
 fn text(error: impl std::fmt::Display) -> String {
@@ -510,14 +510,14 @@ mod tests {
             (facts.purged, facts.purged),
             "the snapshot covers everything"
         );
-        let mut machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
-        let held = machine.get_current_snapshot().await.unwrap().unwrap();
+        let mut applier = Applier::new(&folder.directory(), Disk::Threads).unwrap();
+        let held = applier.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(held.meta.last_log_id.map(|last| last.index), facts.last.map(|last| last.index));
-        machine.install_snapshot(&held.meta, held.snapshot).await.unwrap();
+        applier.install_snapshot(&held.meta, held.snapshot).await.unwrap();
         // Ten writes were here, and nobody knows how many elsewhere.
-        assert!(machine.reader().applied().version > 1_700_000_000_000_000);
-        assert_eq!(machine.reader().store().count(), 10);
-        let (_, membership) = machine.applied_state().await.unwrap();
+        assert!(applier.reader().applied().version > 1_700_000_000_000_000);
+        assert_eq!(applier.reader().store().count(), 10);
+        let (_, membership) = applier.applied_state().await.unwrap();
         let members: Vec<_> =
             membership.nodes().map(|(id, member)| (*id, member.cluster_id.clone())).collect();
         assert_eq!(members, [(7, cluster_id.to_owned())]);
@@ -541,9 +541,9 @@ mod tests {
                 assert!(refused.unwrap_err().contains(OLD), "no node starts on it");
             }
             if interrupted_after > 1 {
-                let (machine, survivor) = read(&Disk::Threads, &database, &identity, &facts).await.unwrap();
+                let (applier, survivor) = read(&Disk::Threads, &database, &identity, &facts).await.unwrap();
                 let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
-                write_snapshot(&founder(&folder), machine, Some(last), facts.vote, origin).await.unwrap();
+                write_snapshot(&founder(&folder), applier, Some(last), facts.vote, origin).await.unwrap();
             }
             database.close();
             drop(database);
@@ -636,8 +636,8 @@ mod tests {
                 // Begun, and its snapshot written, but not ended.
                 let origin = FoundedOn::RestoredFrom(wanted.summary.sha256.clone());
                 database.begin_founding(origin.clone()).await.unwrap();
-                let machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
-                write_snapshot(&founder(&folder), machine, None, None, origin.clone()).await.unwrap();
+                let applier = Applier::new(&folder.directory(), Disk::Threads).unwrap();
+                write_snapshot(&founder(&folder), applier, None, None, origin.clone()).await.unwrap();
                 for asked in [None, Some(&other)] {
                     let identity = Identity { unfinished: Some(origin.clone()), ..identity.clone() };
                     let refused = restore(founder(&folder), &database, identity, facts, asked).await;
@@ -660,11 +660,11 @@ mod tests {
         assert_eq!(identity.origin, Some(FoundedOn::RestoredFrom(wanted.summary.sha256.clone())));
         assert_eq!((facts.last, facts.last), (facts.purged, Some(LogPosition { term: 1, index: 1 })));
         database.close();
-        let mut machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
-        let held = machine.get_current_snapshot().await.unwrap().unwrap();
-        machine.install_snapshot(&held.meta, held.snapshot).await.unwrap();
-        assert!(machine.reader().applied().version > 1_700_000_000_000_000);
-        assert_eq!(machine.reader().store().count(), 5);
+        let mut applier = Applier::new(&folder.directory(), Disk::Threads).unwrap();
+        let held = applier.get_current_snapshot().await.unwrap().unwrap();
+        applier.install_snapshot(&held.meta, held.snapshot).await.unwrap();
+        assert!(applier.reader().applied().version > 1_700_000_000_000_000);
+        assert_eq!(applier.reader().store().count(), 5);
 
         let occupied = member().await;
         let (database, identity, facts) = opened(&occupied);

@@ -6,7 +6,7 @@
 //! A snapshot is written beside the one in use (`snapshot.new`), synced, *read back and compared with what was to be
 //! written*, and renamed; then the folder is synced. Only then is the log behind it purged, so `snapshot` is always a
 //! file that was complete and readable when it got its name. A snapshot from the network is checked in the same way.
-//! This module owns the files; `background::compaction` decides when a snapshot is made, `machine` writes and loads it, and
+//! This module owns the files; `background::compaction` decides when a snapshot is made, `applier` writes and loads it, and
 //! `network` transfers it. [`Throttle`] paces the writing, and `layout1` reads the older format.
 
 mod layout1;

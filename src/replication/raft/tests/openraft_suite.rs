@@ -11,7 +11,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{RaftSnapshotBuilder, StorageError};
 
 use crate::config::Synchronous;
-use crate::replication::raft::machine::Machine;
+use crate::replication::raft::applier::Applier;
 use crate::replication::raft::storage::log::Log;
 use crate::replication::raft::storage::{Opened, open};
 use crate::replication::raft::types::proposal::Operation;
@@ -22,19 +22,19 @@ use crate::store::{Change, Value, json_text};
 
 struct Folders;
 
-impl StoreBuilder<Types, Log, Machine, Folder> for Folders {
-    async fn build(&self) -> Result<(Folder, Log, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, Log, Applier, Folder> for Folders {
+    async fn build(&self) -> Result<(Folder, Log, Applier), StorageError<Types>> {
         let folder = Folder::new();
-        let (log, machine) = open_both(folder.path());
-        Ok((folder, log, machine))
+        let (log, applier) = open_both(folder.path());
+        Ok((folder, log, applier))
     }
 }
 
-fn open_both(folder: &Path) -> (Log, Machine) {
+fn open_both(folder: &Path) -> (Log, Applier) {
     let Opened { database, facts, .. } =
         open(folder, 1, Synchronous::Full, &Disk::Threads).unwrap_or_else(|error| panic!("{error}"));
-    let machine = Machine::new(database.directory(), Disk::Threads).unwrap();
-    (Log::new(database.into(), &facts, 1000, 32 << 20), machine)
+    let applier = Applier::new(database.directory(), Disk::Threads).unwrap();
+    (Log::new(database.into(), &facts, 1000, 32 << 20), applier)
 }
 
 #[test]
@@ -70,9 +70,9 @@ async fn ids(log: &mut Log) -> Vec<LogId> {
     log.try_get_log_entries(..).await.unwrap().iter().map(|entry| entry.log_id).collect()
 }
 
-async fn apply(machine: &mut Machine, entries: Vec<LogEntry>) {
+async fn apply(applier: &mut Applier, entries: Vec<LogEntry>) {
     let entries = entries.into_iter().map(|entry| Ok((entry, None)));
-    machine.apply(stream::iter(entries)).await.unwrap();
+    applier.apply(stream::iter(entries)).await.unwrap();
 }
 
 /// Shows R2.
@@ -162,8 +162,8 @@ async fn a_reader_of_much_gets_it_in_parts_of_limited_size() {
 #[tokio::test]
 async fn versions_conditions_and_deletes_are_decided_when_applied() {
     let folder = Folder::new();
-    let (_, mut machine) = open_both(folder.path());
-    let reader = machine.reader();
+    let (_, mut applier) = open_both(folder.path());
+    let reader = applier.reader();
     let delete = |key: &str| Operation { key: key.into(), change: Change::DELETE, if_version: None };
     let only_if = |operation: Operation, version| Operation { if_version: Some(version), ..operation };
     let operations = vec![
@@ -176,7 +176,7 @@ async fn versions_conditions_and_deletes_are_decided_when_applied() {
         only_if(write("a", 4), 0),
         only_if(write("b", 5), 7),
     ];
-    apply(&mut machine, vec![entry(1, 1, operations)]).await;
+    apply(&mut applier, vec![entry(1, 1, operations)]).await;
     assert_eq!(reader.applied().version, 4);
     let held = reader.store().get("a").unwrap();
     assert_eq!(
@@ -190,28 +190,28 @@ async fn versions_conditions_and_deletes_are_decided_when_applied() {
 async fn a_snapshot_is_of_one_moment_and_durable() {
     let folder = Folder::new();
     let meta = {
-        let (_, mut machine) = open_both(folder.path());
-        apply(&mut machine, vec![entry(1, 1, (0..500).map(|n| write(&format!("k{n}"), n)).collect())]).await;
-        let mut builder = machine.get_snapshot_builder().await;
-        apply(&mut machine, vec![entry(1, 2, (0..500).map(|n| write(&format!("k{n}"), n + 1000)).collect())])
+        let (_, mut applier) = open_both(folder.path());
+        apply(&mut applier, vec![entry(1, 1, (0..500).map(|n| write(&format!("k{n}"), n)).collect())]).await;
+        let mut builder = applier.get_snapshot_builder().await;
+        apply(&mut applier, vec![entry(1, 2, (0..500).map(|n| write(&format!("k{n}"), n + 1000)).collect())])
             .await;
         let delete = |n| Operation { key: format!("k{n}").into(), change: Change::DELETE, if_version: None };
-        apply(&mut machine, vec![entry(1, 3, (0..250).map(delete).collect())]).await;
+        apply(&mut applier, vec![entry(1, 3, (0..250).map(delete).collect())]).await;
         let snapshot = builder.build_snapshot().await.unwrap();
         assert_eq!(snapshot.meta.last_log_id, Some(LogId::new_term_index(1, 1)));
         snapshot.meta
     };
-    let (_, mut machine) = open_both(folder.path());
-    let saved = machine.get_current_snapshot().await.unwrap().unwrap();
+    let (_, mut applier) = open_both(folder.path());
+    let saved = applier.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(saved.meta, meta);
-    machine.install_snapshot(&saved.meta, saved.snapshot).await.unwrap();
-    let reader = machine.reader();
+    applier.install_snapshot(&saved.meta, saved.snapshot).await.unwrap();
+    let reader = applier.reader();
     assert_eq!((reader.store().count(), reader.applied().version, reader.applied().index), (500, 500, 1));
     assert_eq!(
         reader.store().get("k7").unwrap().change.into_value().unwrap().as_str(),
         json_text::carrying(7)
     );
     // What comes after goes on from there.
-    apply(&mut machine, vec![entry(1, 2, vec![write("k7", 0)])]).await;
+    apply(&mut applier, vec![entry(1, 2, vec![write("k7", 0)])]).await;
     assert_eq!(reader.store().get("k7").unwrap().version, 501);
 }

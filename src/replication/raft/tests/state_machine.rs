@@ -7,8 +7,8 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, Membership};
 
+use super::super::applier::{Applier, Reader};
 use super::super::format::values::Encoded;
-use super::super::machine::{Machine, Reader};
 use super::super::types::{Command, Identified, LogEntry, WriteId};
 use super::played::members;
 use super::{at, entry, log_id, write};
@@ -21,7 +21,7 @@ use crate::store;
 
 /// A machine, and what it has applied.
 struct Desk {
-    machine: Machine,
+    applier: Applier,
     reader: Reader,
     index: u64,
     folder: Folder,
@@ -30,8 +30,8 @@ struct Desk {
 impl Desk {
     fn new() -> Desk {
         let folder = Folder::new();
-        let machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
-        Desk { reader: machine.reader(), machine, index: 0, folder }
+        let applier = Applier::new(&folder.directory(), Disk::Threads).unwrap();
+        Desk { reader: applier.reader(), applier, index: 0, folder }
     }
 
     /// Applies these operations as the next entry. Returns the outcome of each.
@@ -56,7 +56,7 @@ impl Desk {
 
     async fn apply_entry(&mut self, entry: LogEntry) {
         self.index = entry.log_id.index;
-        self.machine.apply(stream::iter([Ok((entry, None))])).await.unwrap();
+        self.applier.apply(stream::iter([Ok((entry, None))])).await.unwrap();
     }
 
     fn value(&self, key: &str) -> Option<String> {
@@ -73,8 +73,8 @@ impl Desk {
 
     /// Makes a snapshot, and installs it on `other`.
     async fn copy_to(&mut self, other: &mut Desk) {
-        let snapshot = self.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-        other.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
+        let snapshot = self.applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        other.applier.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
         other.index = self.index;
     }
 }
@@ -210,7 +210,7 @@ async fn entries_without_operations_change_no_key_and_give_no_version() {
     desk.apply_payload(EntryPayload::Blank).await;
     assert_eq!(desk.contents(), before);
     assert_eq!(desk.reader.applied(), Applied { index: 4, version: 1 });
-    let (last, stored) = desk.machine.applied_state().await.unwrap();
+    let (last, stored) = desk.applier.applied_state().await.unwrap();
     assert_eq!(last.map(at), Some((1, 4)));
     assert_eq!((stored.log_id().map(at), stored.membership()), (Some((1, 3)), &membership));
 }
@@ -239,15 +239,15 @@ async fn a_failed_snapshot_is_no_fatal_error() {
     let obstacle = desk.folder.path().join("snapshot.new");
     std::fs::create_dir(&obstacle).unwrap();
     for attempts in 1..=3 {
-        let built = desk.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        let built = desk.applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
         assert_eq!(built.meta.last_log_id, None);
-        let problem = desk.machine.snapshots().problem().unwrap();
+        let problem = desk.applier.snapshots().problem().unwrap();
         assert!(problem.contains(&format!("{attempts} attempts failed")), "{problem}");
     }
     std::fs::remove_dir(&obstacle).unwrap();
-    let built = desk.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    let built = desk.applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(built.meta.last_log_id.map(at), Some((1, 1)));
-    assert_eq!(desk.machine.snapshots().problem(), None);
+    assert_eq!(desk.applier.snapshots().problem(), None);
 }
 
 #[tokio::test]
@@ -261,7 +261,7 @@ async fn an_installed_snapshot_takes_the_place_of_everything() {
     assert_eq!(other.contents(), desk.contents());
     assert_eq!((other.value("stale"), other.value("both").as_deref()), (None, Some("4")));
     assert_eq!(other.reader.applied(), Applied { index: 5, version: 5 });
-    let (last, _) = other.machine.applied_state().await.unwrap();
+    let (last, _) = other.applier.applied_state().await.unwrap();
     assert_eq!(last.map(at), Some((1, 5)));
     assert_eq!(other.apply(vec![write("both", "5")]).await, [OpOutcome::Done(6)]);
 }
@@ -289,13 +289,13 @@ async fn a_newer_snapshot_replaces_the_older_file() {
     let mut desk = Desk::new();
     for n in 1..=2u64 {
         desk.apply(vec![write(&format!("k{n}"), "1")]).await;
-        desk.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
-        let current = desk.machine.get_current_snapshot().await.unwrap().unwrap();
+        desk.applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
+        let current = desk.applier.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(current.meta.last_log_id.map(at), Some((1, n)));
     }
     let Desk { folder, .. } = desk;
-    let mut machine = Machine::new(&folder.directory(), Disk::Threads).unwrap();
-    let current = machine.get_current_snapshot().await.unwrap().unwrap();
+    let mut applier = Applier::new(&folder.directory(), Disk::Threads).unwrap();
+    let current = applier.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id.map(at), Some((1, 2)));
     assert_eq!(current.snapshot.load().unwrap().store.count(), 2);
 }

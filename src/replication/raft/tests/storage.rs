@@ -14,7 +14,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftSnapshotBu
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use super::super::machine::Machine;
+use super::super::applier::Applier;
 use super::super::snapshot;
 use super::super::types::{LogEntry, SnapshotMeta, Types};
 use super::{At, at, entry, log_id, write};
@@ -181,8 +181,8 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
     let Opened { database, facts, .. } =
         open(folder.path(), 1, Synchronous::Full, &disk(Duration::from_secs(1))).unwrap();
     let database = Arc::new(database);
-    let machine = Machine::new(&folder.directory(), disk(Duration::ZERO)).unwrap();
-    let mut machine = machine.ordered_after(database.clone());
+    let applier = Applier::new(&folder.directory(), disk(Duration::ZERO)).unwrap();
+    let mut applier = applier.ordered_after(database.clone());
     let mut log = Log::new(database.clone(), &facts, 1000, 32 << 20);
     log.append(entries(2, 1..51), IOFlushed::noop()).await.unwrap();
     database.flush().await.unwrap();
@@ -194,7 +194,7 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
         snapshot::write(&from.path().join("snapshot"), meta.clone(), 7, snapshot::Throttle::Off, Vec::new)
             .unwrap();
     log.truncate_after(None).await.unwrap();
-    machine.install_snapshot(&meta, snapshot).await.unwrap();
+    applier.install_snapshot(&meta, snapshot).await.unwrap();
     assert!(folder.path().join("snapshot").exists());
     assert_eq!(last(folder.path()), None);
 
@@ -202,8 +202,8 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
     log.purge(log_id((3, 40))).await.unwrap();
     let next = entries(3, 41..51);
     log.append(next.clone(), IOFlushed::noop()).await.unwrap();
-    machine.apply(stream::iter(next.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
-    machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    applier.apply(stream::iter(next.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
+    applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(last(folder.path()), Some(position((3, 50))));
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::replication::raft::machine::Reader;
+use crate::replication::raft::applier::Reader;
 use crate::store::Version;
 use crate::tasks::Tasks;
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Three followers with disks at W = 2, who have synced nothing.
-fn with_disks(max_tail: u64) -> Arc<Shared> {
+fn with_disks(max_tail: u64) -> Arc<Leader> {
     let shared = serving(3, 2, max_tail);
     for link in 0..3 {
         shared.core.lock().progress[link].set_directory(Some(Incarnation(900 + link as u64)));
@@ -11,7 +11,7 @@ fn with_disks(max_tail: u64) -> Arc<Shared> {
     shared
 }
 
-fn hold(shared: &Shared, version: Version) {
+fn hold(shared: &Leader, version: Version) {
     (0..3).for_each(|link| shared.acked(link, incarnation(link), &[version], None));
 }
 

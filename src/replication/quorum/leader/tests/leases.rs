@@ -5,7 +5,7 @@ use crate::replication::outcome::Request;
 use crate::store::Transaction;
 
 /// A leader with a lease that has these keys, all on every follower. A group deletes a quarter of `max_tail` of them.
-fn with_lease(keys: &[&str], max_tail: u64) -> (Arc<Shared>, LeaseId) {
+fn with_lease(keys: &[&str], max_tail: u64) -> (Arc<Leader>, LeaseId) {
     let mut shared = serving(3, 2, max_tail);
     Arc::get_mut(&mut shared).unwrap().settings.limits.backlog_max_bytes = 1 << 20;
     shared.core.lock().backlog = Backlog::new(1, 1 << 20);
@@ -21,13 +21,13 @@ fn attach(lease: LeaseId, key: &str) -> Transaction {
     write
 }
 
-fn ack_all(shared: &Shared) {
+fn ack_all(shared: &Leader) {
     let last = shared.core.lock().version;
     (0..3).for_each(|link| (1..=last).for_each(|version| ack(shared, link, version)));
 }
 
 /// Returns true if it has stored something, which all followers hold then.
-fn transact(shared: &Shared, transaction: Transaction) -> bool {
+fn transact(shared: &Leader, transaction: Transaction) -> bool {
     let before = shared.core.lock().version;
     let request = Request::new(transaction);
     let _ = shared.submit(request, Durability::Memory).now_or_never();
@@ -35,14 +35,14 @@ fn transact(shared: &Shared, transaction: Transaction) -> bool {
     shared.core.lock().version > before
 }
 
-async fn sweep(shared: &Shared) {
+async fn sweep(shared: &Leader) {
     tokio::select! {
         () = shared.sweep() => {}
         () = async { loop { ack_all(shared); sleep(Duration::from_millis(1)).await } } => {}
     }
 }
 
-fn keys(shared: &Shared) -> Vec<String> {
+fn keys(shared: &Leader) -> Vec<String> {
     shared.store.page("", None, usize::MAX).iter().map(|entry| entry.key.to_string()).collect()
 }
 

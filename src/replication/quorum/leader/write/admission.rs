@@ -6,9 +6,9 @@ use crate::mode::Durability;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::outcome::WriteFailure;
 use crate::replication::quorum::backlog::Size;
-use crate::replication::quorum::leader::{Core, Shared};
+use crate::replication::quorum::leader::{Core, Leader};
 
-impl Shared {
+impl Leader {
     /// The number of followers that a write waits for: those that it asks for, or else W.
     pub(super) fn quorum_of(&self, asked: Option<u64>) -> usize {
         asked.map_or_else(|| self.write_quorum(), |quorum| QuorumSize(quorum).of(self.follower_count()))

@@ -9,11 +9,11 @@ use crate::machine::key_history::Applying;
 use crate::mode::Mode;
 use crate::observe::NewRow;
 use crate::replication::quorum::backlog::BacklogEntry;
-use crate::replication::quorum::leader::{Core, Shared};
+use crate::replication::quorum::leader::{Core, Leader};
 use crate::replication::quorum::progress::Progress;
 use crate::store::{Companion, Entry, Group, Key, Version};
 
-impl Shared {
+impl Leader {
     /// Puts an entry into the store, and tells the leases, the key history, the expiry and the watches.
     pub(super) fn apply(&self, core: &mut Core, entry: Entry, group: Group, now: Instant) {
         self.note_leftovers(core, &entry);

@@ -12,10 +12,10 @@ use crate::reason::{Reason, Unavailable};
 use crate::replication::outcome::WriteFailure;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::leader::wait::Waited;
-use crate::replication::quorum::leader::{Core, Shared};
+use crate::replication::quorum::leader::{Core, Leader};
 use crate::store::Operation;
 
-impl Shared {
+impl Leader {
     /// Checks a compare-and-swap or a delete, and returns the state of its key. A plain write needs no check.
     pub(super) fn check_precondition(
         &self,

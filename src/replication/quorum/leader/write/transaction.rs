@@ -14,7 +14,7 @@ use crate::replication::outcome::{Committed, OLDER_THAN_RECORDS, WriteFailure, W
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::leader::wait::Waited;
-use crate::replication::quorum::leader::{Core, Shared};
+use crate::replication::quorum::leader::{Core, Leader};
 use crate::store::consul::Report;
 use crate::store::{
     Companion, Decided, Draft, Entry, GroupLimits, Intent, RetryKey, Transaction, TransactionOutcome,
@@ -54,7 +54,7 @@ enum CarriedOutKind {
     Full { full: WriteFailure, round: u64 },
 }
 
-impl Shared {
+impl Leader {
     /// Carries out a transaction, and waits for its quorum.
     pub(super) async fn transact(
         &self,

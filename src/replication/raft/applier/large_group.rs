@@ -5,13 +5,13 @@ use std::sync::Arc;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::Machine;
+use super::Applier;
 use crate::store::{Companion, Entry, Group, LeaseId, Store, Tied, Version};
 
 /// Keys that are counted or removed before other tasks get their turn: about a millisecond.
 pub(super) const PAGE_KEYS: usize = 512;
 
-impl Machine {
+impl Applier {
     /// Applies a group. The deletes in key order at its end, as a prefix delete has them, are removed in pages. Returns the last version.
     pub(super) async fn put_large(
         &mut self,
@@ -29,11 +29,11 @@ impl Machine {
             .take_while(|pair| pair.iter().all(|entry| entry.change.is_delete()) && pair[0].key < pair[1].key)
             .count();
         let deletes: Arc<[Entry]> = entries.split_off(entries.len() - count).into();
-        self.atomically(|machine| {
+        self.atomically(|applier| {
             let _whole = store.begin_group();
-            machine.put_all(store, entries, companion, group, now);
-            store.hide_deleted(deletes.clone(), machine.version);
-            machine.version = group.last;
+            applier.put_all(store, entries, companion, group, now);
+            store.hide_deleted(deletes.clone(), applier.version);
+            applier.version = group.last;
         });
         for page in deletes.chunks(PAGE_KEYS) {
             page.iter().for_each(|entry| self.store_entry(store, entry.clone(), group, now));
@@ -57,11 +57,11 @@ impl Machine {
             group.last += keys.len() as u64;
             pause_after(ties.len()).await;
         }
-        self.atomically(|machine| {
+        self.atomically(|applier| {
             let _whole = store.begin_group();
-            machine.put_all(store, entries, companion, group, now);
+            applier.put_all(store, entries, companion, group, now);
             store.hide_keys_of(lease, version);
-            machine.version = group.last;
+            applier.version = group.last;
         });
         for Tied { ties, keys } in store.tied_to(lease, PAGE_KEYS, usize::MAX) {
             for (key, _) in keys {
@@ -112,12 +112,12 @@ mod tests {
     async fn many_keys_are_deleted_atomically_while_other_tasks_run() {
         const KEYS: usize = 3 * PAGE_KEYS + 7;
         let directory = Folder::new();
-        let mut machine = Machine::new(&directory.directory(), Disk::Threads).unwrap();
+        let mut applier = Applier::new(&directory.directory(), Disk::Threads).unwrap();
         let (reader, watches, now, kept) =
-            (machine.reader(), machine.watches(), Instant::now(), Default::default());
+            (applier.reader(), applier.watches(), Instant::now(), Default::default());
         let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
         let lease = LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), 1);
-        machine.transact(&store, &lease.grant(), &kept, now).await;
+        applier.transact(&store, &lease.grant(), &kept, now).await;
         let (mut write, mut delete) = (Transaction::default(), Transaction::default());
         for nth in 0..=KEYS {
             write.change_with(lease, key(nth), Change::put(Value::from_json_text("1")));
@@ -125,12 +125,12 @@ mod tests {
                 delete.then.push(TransactionOp::Change { key: key(nth), change: Change::DELETE });
             }
         }
-        machine.transact(&store, &write, &kept, now).await;
-        let (before, after) = (machine.version, machine.version + KEYS as u64);
+        applier.transact(&store, &write, &kept, now).await;
+        let (before, after) = (applier.version, applier.version + KEYS as u64);
         let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
         let mut pauses = [0, 0];
         {
-            let mut deleting = pin!(machine.transact(&store, &delete, &kept, now));
+            let mut deleting = pin!(applier.transact(&store, &delete, &kept, now));
             while poll!(&mut deleting).is_pending() {
                 let is_deleted = store.get(&key(0)).is_none();
                 let (left, version) = if is_deleted { (1, after) } else { (KEYS + 1, before) };
@@ -148,8 +148,8 @@ mod tests {
         }
         assert_eq!(pauses, [1, 3]);
         views.iter().for_each(|(view, expected)| assert_eq!(live_keys(view), *expected));
-        assert_eq!((store.count(), store.tombstones(), machine.version), (3, 0, after));
-        machine.advance();
+        assert_eq!((store.count(), store.tombstones(), applier.version), (3, 0, after));
+        applier.advance();
         let groups = Vec::from_iter(watches.feed().above(before).unwrap().map(|change| change.group));
         assert_eq!(groups, vec![Group { first: before + 1, last: after }; KEYS]);
     }
@@ -159,25 +159,25 @@ mod tests {
     async fn a_large_lease_ends_atomically_while_other_tasks_run() {
         const KEYS: usize = 5 * PAGE_KEYS + 7;
         let directory = Folder::new();
-        let mut machine = Machine::new(&directory.directory(), Disk::Threads).unwrap();
-        let (reader, now) = (machine.reader(), Instant::now());
+        let mut applier = Applier::new(&directory.directory(), Disk::Threads).unwrap();
+        let (reader, now) = (applier.reader(), Instant::now());
         let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
         let [ending, staying] = [1, 2].map(|number| LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), number));
         for (lease, keys) in [(ending, 0..KEYS), (staying, KEYS..KEYS + 1)] {
-            machine.transact(&store, &lease.grant(), &Default::default(), now).await;
+            applier.transact(&store, &lease.grant(), &Default::default(), now).await;
             for nth in keys {
                 let mut write = Transaction::default();
                 write.change_with(lease, key(nth), Change::put(Value::from_json_text("1")));
-                machine.transact(&store, &write, &Default::default(), now).await;
+                applier.transact(&store, &write, &Default::default(), now).await;
             }
         }
-        let (before, revocation) = (machine.version, ending.revocation());
+        let (before, revocation) = (applier.version, ending.revocation());
         // With the number of keys that each must show.
         let mut views: Vec<(Arc<PointInTimeView>, usize)> = Vec::new();
         let mut pauses = [0, 0];
         {
             let kept = Default::default();
-            let mut revoking = pin!(machine.transact(&store, &revocation, &kept, now));
+            let mut revoking = pin!(applier.transact(&store, &revocation, &kept, now));
             while poll!(&mut revoking).is_pending() {
                 let has_ended = store.get(&ending.key()).is_none();
                 let left = if has_ended { 1 } else { KEYS + 1 };
@@ -197,6 +197,6 @@ mod tests {
         }
         assert_eq!(pauses, [5, 5]);
         views.iter().for_each(|(view, expected)| assert_eq!(live_keys(view), *expected));
-        assert_eq!((store.count(), store.tombstones(), machine.version), (3, 0, before + 1 + KEYS as u64));
+        assert_eq!((store.count(), store.tombstones(), applier.version), (3, 0, before + 1 + KEYS as u64));
     }
 }

@@ -53,7 +53,7 @@ use outcomes::RecentOutcomes;
 type Snapshot = openraft::alias::SnapshotOf<Types, SnapshotFile>;
 
 /// The machine.
-pub(crate) struct Machine {
+pub(crate) struct Applier {
     disk: Disk,
     store: Arc<RwLock<Arc<Store>>>,
     applied: runtime::WatchSender<Applied>,
@@ -82,10 +82,10 @@ pub(crate) struct Machine {
     turn: Arc<Mutex<Version>>,
 }
 
-impl Machine {
+impl Applier {
     /// An empty machine whose snapshots are in `directory`. openraft loads the saved snapshot into it.
-    pub(crate) fn new(directory: &Directory, disk: Disk) -> io::Result<Machine> {
-        Ok(Machine {
+    pub(crate) fn new(directory: &Directory, disk: Disk) -> io::Result<Applier> {
+        Ok(Applier {
             disk,
             store: Arc::new(RwLock::new(Arc::new(Store::new()))),
             applied: runtime::channel(Applied::default()).0,
@@ -114,21 +114,21 @@ impl Machine {
     /// requests are only queued. If the snapshot were in place before they are carried out, a node that dies in between
     /// would find a log that conflicts with its snapshot.
     #[must_use]
-    pub(crate) fn ordered_after(mut self, database: Arc<Database>) -> Machine {
+    pub(crate) fn ordered_after(mut self, database: Arc<Database>) -> Applier {
         self.database = Some(database);
         self
     }
 
     /// The same machine, which tells these watches of its changes.
     #[must_use]
-    pub(crate) fn watched_by(mut self, watches: Watches) -> Machine {
+    pub(crate) fn watched_by(mut self, watches: Watches) -> Applier {
         self.watches = watches;
         self
     }
 
     /// The same machine with a key history of `bytes_max`, whose changes have a time once the member `is_current`.
     #[must_use]
-    pub(crate) fn with_key_history(mut self, bytes_max: usize, is_current: Arc<AtomicBool>) -> Machine {
+    pub(crate) fn with_key_history(mut self, bytes_max: usize, is_current: Arc<AtomicBool>) -> Applier {
         self.key_history = KeyHistory::new(bytes_max);
         self.is_current = is_current;
         self
@@ -165,7 +165,7 @@ impl Machine {
 
     /// Gives no version up to this one any more.
     pub(super) fn skip_versions(&mut self, through: Version) {
-        self.atomically(|machine| machine.version = machine.version.max(through));
+        self.atomically(|applier| applier.version = applier.version.max(through));
     }
 
     /// For those who read.
@@ -254,7 +254,7 @@ impl Machine {
             let outcome = TransactionOutcome { succeeded: true, version, ..TransactionOutcome::default() };
             return Outcome::Transaction(Arc::new(outcome));
         }
-        self.atomically(|machine| machine.put(store, entry, Group::single(version), now));
+        self.atomically(|applier| applier.put(store, entry, Group::single(version), now));
         outcome
     }
 
@@ -300,15 +300,15 @@ impl Machine {
         if entries.len() > PAGE_KEYS {
             return Box::pin(self.put_large(store, (entries, companion), group, now)).await;
         }
-        self.atomically(|machine| {
+        self.atomically(|applier| {
             let _whole = (entries.len() > 1).then(|| store.begin_group());
-            machine.put_all(store, entries, companion, group, now);
+            applier.put_all(store, entries, companion, group, now);
         });
         group.last
     }
 
     /// Changes the store and its version so that no view is opened in between.
-    fn atomically(&mut self, change: impl FnOnce(&mut Machine)) {
+    fn atomically(&mut self, change: impl FnOnce(&mut Applier)) {
         let turn = self.turn.clone();
         let mut version = turn.lock();
         change(self);
@@ -398,7 +398,7 @@ fn repeated(outcome: Outcome, proposal: &Proposal, store: &Store) -> Outcome {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for Applier {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 

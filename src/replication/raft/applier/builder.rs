@@ -17,7 +17,7 @@ use crate::store::{PointInTimeView, Version};
 /// Bytes of entries that a snapshot being written takes from the store at a time.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// A snapshot of one moment, to be written while the machine goes on.
+/// A snapshot of one moment, to be written while the applier goes on.
 pub(crate) struct Builder {
     pub(super) snapshots: SnapshotStore,
     pub(super) database: Option<Arc<Database>>,
