@@ -61,7 +61,7 @@ struct ExpirationsState {
 
 impl Expirations {
     /// Records a change that was stored at `now`, and is the newest of its key. One change at a time.
-    pub(crate) fn note(&self, change: &Entry, now: Instant) {
+    pub(super) fn note(&self, change: &Entry, now: Instant) {
         if change.change.ttl().is_none()
             && self.0.count.load(Ordering::Relaxed) == 0
             && !change.key.starts_with(RETRY_PREFIX)
@@ -78,14 +78,14 @@ impl Expirations {
     }
 
     /// Records a request that is remembered from `now` on, since its write had this version.
-    pub(crate) fn note_request(&self, version: Version, ttl: Ttl, now: Instant) {
+    pub(super) fn note_request(&self, version: Version, ttl: Ttl, now: Instant) {
         if self.0.deadlines.lock().note_request(version, ttl, now) {
             self.0.changed.notify_one();
         }
     }
 
     /// The store was replaced by this one. The time of keys whose age is not known begins now.
-    pub(crate) fn begin(&self, store: &Store, ages: Ages, now: Instant) {
+    pub(super) fn begin(&self, store: &Store, ages: Ages, now: Instant) {
         let deadlines = Deadlines::of(store, ages, now);
         self.0.count.store(deadlines.len(), Ordering::Relaxed);
         *self.0.deadlines.lock() = deadlines;

@@ -6,35 +6,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::observe::REPEATED;
-use crate::store::{
-    Command, Companion, Entry, Group, KeyChange, Replacement, Store, UndoLog, Version, command_of,
-};
+use crate::store::{Command, Companion, Group, KeyChange, Replacement, UndoLog, Version, command_of};
 use crate::timer::unix_ms;
 
 /// Changes that a reader looks through in one go. Writes wait meanwhile.
 const SCAN_MAX: usize = 1_024;
 
-/// Cheap to clone.
+/// A node's recent changes, with the values that they replaced. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct KeyHistory {
+pub struct KeyHistory {
     log: Arc<Mutex<UndoLog>>,
     /// `KEY_HISTORY_BYTES`
     bytes_max: usize,
     started_unix_ms: u64,
-}
-
-/// What only the one who applies an entry knows about it.
-pub(crate) struct Applying {
-    pub group: Group,
-    /// Its key has a tie to a lease, or had one until just now.
-    pub was_leased: bool,
-    /// It is from the log of an earlier start, or was missed meanwhile, so its time is not known.
-    pub is_replayed: bool,
+    is_replaying: Arc<AtomicBool>,
 }
 
 /// The size and the reach of a history.
@@ -46,40 +37,42 @@ pub(crate) struct HistoryUse {
 }
 
 impl KeyHistory {
-    pub(crate) fn new(bytes_max: usize) -> KeyHistory {
+    pub(super) fn new(bytes_max: usize) -> KeyHistory {
         let log = Arc::new(Mutex::new(UndoLog::new(0, bytes_max)));
-        KeyHistory { log, bytes_max, started_unix_ms: unix_ms() }
+        KeyHistory { log, bytes_max, started_unix_ms: unix_ms(), is_replaying: Arc::default() }
     }
 
     /// The store was replaced by one at this version, and nobody knows what led to it.
-    pub(crate) fn begin_after(&self, version: Version) {
+    pub(super) fn begin_after(&self, version: Version) {
         let old = std::mem::replace(&mut *self.log.lock(), UndoLog::new(version, self.bytes_max));
         drop(old);
     }
 
-    /// Applies an entry to the store, and records what it has replaced. Returns whether it was newer than that.
-    pub(crate) fn apply(&self, store: &Store, entry: &Entry, applying: Applying) -> bool {
-        let Applying { group, was_leased, is_replayed } = applying;
-        let Ok(replaced) = store.replace(entry) else { return false };
+    /// Says whether the next changes are from an earlier start's log, or were missed meanwhile. Those get no
+    /// time, because it is not known.
+    pub(crate) fn set_replaying(&self, is_replaying: bool) {
+        // Relaxed: the caller is the task that records the changes.
+        self.is_replaying.store(is_replaying, Ordering::Relaxed);
+    }
 
-        let is_leased = store.lease_at(&entry.key, entry.version).is_some();
-        let replacement = Replacement { entry, group, replaced, was_leased, is_leased };
-        let fits = self.log.lock().record(replacement, || if is_replayed { 0 } else { unix_ms() });
+    /// Records what an entry has replaced.
+    pub(super) fn record(&self, replacement: Replacement<'_>) {
+        let applied_unix_ms = || if self.is_replaying.load(Ordering::Relaxed) { 0 } else { unix_ms() };
+        let fits = self.log.lock().record(replacement, applied_unix_ms);
         if !fits {
             tracing::warn!(target: REPEATED, "a change is larger than KEY_HISTORY_BYTES: the key history begins after it");
         }
-        true
     }
 
     /// Records the idempotency key of the write that has just been applied as `version`.
-    pub(crate) fn note_request(&self, companion: &Companion, version: Version) {
+    pub(super) fn note_request(&self, companion: &Companion, version: Version) {
         if let Some(command) = command_of(companion.key()) {
             self.log.lock().note_request(command, version);
         }
     }
 
     /// A view of the changes up to `through`, which must be final, and end a group.
-    pub(crate) fn view(&self, through: Version) -> HistoryView {
+    pub fn view(&self, through: Version) -> HistoryView {
         HistoryView { history: self.clone(), after: 0, through }
     }
 

@@ -126,7 +126,7 @@ pub(crate) struct HashCheck {
 }
 
 impl HashCheck {
-    /// Of a node that was never compared.
+    /// The part of a node that was never compared.
     pub(crate) fn new(mode: Mode) -> HashCheck {
         HashCheck {
             mode,

@@ -6,7 +6,7 @@
 //!                       └── the present ─▶ dispatcher ─▶ a batch per filter ─▶ the mailbox of every watch with it
 //! ```
 //!
-//! The modes record their changes and say which of them are final ([`Feed`]). One task, the dispatcher, hands these out. Thousands of
+//! The machine records the changes, and the mode says which of them are final ([`Feed`]). One task, the dispatcher, hands these out. Thousands of
 //! watches that wait cost a write a few lookups, and a thousand watches of one key share one batch, with its encoded text.
 //!
 //! Two locks, always taken in this order: that of the registry (who watches, and how far all of them are), that of the feed. A write
@@ -19,16 +19,17 @@ mod contact;
 mod gap;
 mod registry;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::Limits;
 use crate::reason::{Reason, Unavailable};
-use crate::store::{Feed, Purged, Recorded, Version};
+use crate::store::{Entry, Feed, Group, Purged, Recorded, Version};
 pub(crate) use contact::ContactMonitor;
 pub(crate) use gap::Gap;
 pub use registry::{ChangeBatch, Filter};
@@ -43,7 +44,7 @@ const PAGE_BYTES: usize = 64 << 10;
 
 /// The watches of a node. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Watches(Arc<WatchesState>);
+pub struct Watches(Arc<WatchesState>);
 
 struct WatchesState {
     /// `WATCH_BUFFER_BYTES`
@@ -90,9 +91,14 @@ impl Watches {
         }))
     }
 
-    /// The feed, for the one who writes to the store.
-    pub(crate) fn feed(&self) -> MutexGuard<'_, Feed> {
+    /// The changes that are kept. Writes wait while this is held.
+    pub(crate) fn feed(&self) -> impl Deref<Target = Feed> {
         self.0.feed.lock()
+    }
+
+    /// Adds a change to the feed. Watches get it once it is [final](Watches::advance).
+    pub(super) fn record(&self, entry: Entry, group: Group) {
+        self.0.feed.lock().record(entry, group);
     }
 
     /// A feed of the changes above `floor` with the limit of this one, for a store that is to replace the present one.
@@ -113,18 +119,14 @@ impl Watches {
 
     /// Every change up to `stable` is final, and none is missing.
     pub(crate) fn advance(&self, stable: Version) {
-        if self.feed().advance(stable) && self.is_watched() {
+        if self.0.feed.lock().advance(stable) && self.is_watched() {
             self.0.advanced.notify_one();
         }
     }
 
-    /// The store was replaced, and this feed is that of the new one. Watches that are not as far lose what lies between.
-    pub(crate) fn replace(&self, feed: Feed) {
-        self.replace_after(None, feed);
-    }
-
-    /// The same, with what is known of the versions between the two feeds.
-    pub(crate) fn replace_after(&self, gap: Option<Gap>, feed: Feed) {
+    /// Takes the feed of a store that replaces the present one. A watch that has not reached it loses the
+    /// versions in between, unless `gap` shows that none of them is for it.
+    pub(super) fn replace(&self, feed: Feed, gap: Option<Gap>) {
         let mut registry = self.0.registry.lock();
         *self.0.gap.lock() = gap;
         if feed.position() < registry.dispatched {
@@ -132,7 +134,7 @@ impl Watches {
             registry.dispatched = feed.position();
             registry.lose(Version::MAX);
         }
-        *self.feed() = feed;
+        *self.0.feed.lock() = feed;
         drop(registry);
         self.0.advanced.notify_one();
     }
@@ -142,7 +144,7 @@ impl Watches {
         self.0.gap.lock().as_ref()?.resume_from(filter, position)
     }
 
-    /// Ends every watch, before a feed of another history [replaces](Watches::replace) this one. Versions alone would not show that.
+    /// Ends every watch, before a feed of another history replaces this one. Versions alone would not show that.
     pub(crate) fn end_history(&self) {
         let mut registry = self.0.registry.lock();
         registry.last_ended_id = registry.last_id;

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::{Entry, Group, Value};
+use crate::store::Value;
 use crate::tasks::Tasks;
 
 const KEYS: [&str; 6] = ["a", "ab", "abc", "b", "ü", "_quorate/probe/3"];
@@ -98,7 +98,7 @@ proptest! {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (watches, filters) = (watches(buffer_bytes, history_bytes), filters());
         let (mut history, mut waiting, mut watchers) = (Vec::<Recorded>::new(), Vec::<Vec<Recorded>>::new(), Vec::<Watcher>::new());
-        let record = |group: Vec<Recorded>| group.into_iter().for_each(|Recorded { entry, group }| watches.feed().record(entry, group));
+        let record = |group: Vec<Recorded>| group.into_iter().for_each(|Recorded { entry, group }| watches.record(entry, group));
         for _ in 0..steps {
             match rng.u8(..10) {
                 0..4 => {
@@ -128,7 +128,7 @@ proptest! {
                 // The whole store is replaced by one that has everything.
                 9 if rng.u8(..8) == 0 => {
                     waiting.clear();
-                    watches.replace(watches.new_feed(history.len() as Version));
+                    watches.replace(watches.new_feed(history.len() as Version), None);
                 }
                 _ => if let Some(watcher) = rng.choice(&mut watchers) {
                     watcher.read(&watches);
@@ -159,8 +159,8 @@ fn a_watch_that_catches_up_gets_groups_whole() {
     let last = SCAN_MAX as Version + 1;
     let group = Group { first: last - 2, last };
     // A page ends after that many changes, whether they are wanted or not.
-    (1..group.first).for_each(|version| watches.feed().record(change("b", version), Group::single(version)));
-    (group.first..=last).for_each(|version| watches.feed().record(change("a", version), group));
+    (1..group.first).for_each(|version| watches.record(change("b", version), Group::single(version)));
+    (group.first..=last).for_each(|version| watches.record(change("a", version), group));
     watches.advance(last);
     let mut watcher = Watcher::open(&watches, Filter::Key("a".into()), Some(0));
     assert!(watcher.read(&watches));
@@ -171,14 +171,14 @@ fn a_watch_that_catches_up_gets_groups_whole() {
 #[test]
 fn watches_follow_versions_that_go_back() {
     let watches = watches(1_000, 1_000);
-    watches.replace(watches.new_feed(100));
+    watches.replace(watches.new_feed(100), None);
     let mut old = Watcher::open(&watches, Filter::Key("a".into()), None);
     assert!(old.watch.next().now_or_never().is_none());
-    watches.replace(watches.new_feed(5));
+    watches.replace(watches.new_feed(5), None);
     std::assert_matches!(old.watch.next().now_or_never(), Some(Watched::Lagged));
     let mut new = Watcher::open(&watches, Filter::Key("a".into()), None);
     new.read(&watches);
-    watches.feed().record(change("a", 6), Group::single(6));
+    watches.record(change("a", 6), Group::single(6));
     watches.advance(6);
     watches.hand_out();
     new.read(&watches);
@@ -189,14 +189,14 @@ fn watches_follow_versions_that_go_back() {
 #[test]
 fn watches_end_with_their_history() {
     let watches = watches(1_000, 1_000);
-    watches.replace(watches.new_feed(5));
+    watches.replace(watches.new_feed(5), None);
     let open = || Watcher::open(&watches, Filter::Key("a".into()), Some(5));
     let (mut live, unread) = (open(), open());
     assert!(live.watch.next().now_or_never().is_none());
     watches.end_history();
-    watches.replace(watches.new_feed(5));
+    watches.replace(watches.new_feed(5), None);
     let mut new = open();
-    watches.feed().record(change("a", 6), Group::single(6));
+    watches.record(change("a", 6), Group::single(6));
     watches.advance(6);
     watches.hand_out();
     for mut old in [live, unread] {

@@ -63,7 +63,7 @@ impl Quorum {
         shared.cluster_name = cluster_name;
         let shared = Arc::new(shared);
         shared.env.tasks.spawn_until_stopped("recovery", start::recover(shared.clone()));
-        shared.env.tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
+        shared.env.tasks.spawn_until_stopped("watches", shared.machine.watches.clone().dispatch());
         shared.env.tasks.spawn_until_stopped("sweep", shared.clone().sweep_leftovers());
         if let Some(file) = shared.settings.file.clone() {
             shared.env.tasks.spawn_until_stopped("leader file", shared.clone().keep_file(file));
@@ -346,7 +346,7 @@ impl Quorum {
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
         match &*self.0 {
-            Side::Leader(shared) => shared.expirations.left(key),
+            Side::Leader(shared) => shared.machine.expirations.left(key),
             Side::Follower(node) => node.time_left(key),
         }
     }

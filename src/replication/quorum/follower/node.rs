@@ -20,9 +20,9 @@ use super::disk::{DiskSettings, FollowerDisk};
 use super::state::{FORMER, Follower};
 use crate::config::Limits;
 use crate::input::QuorumSize;
-use crate::machine::expiry::Expirations;
-use crate::machine::hash_check::{HashCheck, Held};
-use crate::machine::watch::{WatchPlace, Watches};
+use crate::machine::Machine;
+use crate::machine::hash_check::Held;
+use crate::machine::watch::WatchPlace;
 use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::capacity::MemoryUse;
@@ -45,11 +45,8 @@ pub(crate) struct FollowerNode {
     core: Mutex<FollowerCore>,
     changed: Notify,
     waiting_reads: WaitingReads,
-    watches: Watches,
-    expirations: Expirations,
+    pub(crate) machine: Machine,
     disk: Option<FollowerDisk>,
-    /// Its part in the comparison of state hashes.
-    pub(crate) hash_check: HashCheck,
     /// `CLUSTER_NAME`.
     pub(crate) cluster_name: Option<String>,
 }
@@ -74,9 +71,10 @@ impl FollowerNode {
     pub(crate) fn new(limits: Limits, env: Environment) -> FollowerNode {
         let incarnation = Incarnation(fastrand::Rng::with_seed(env.seed).u64(1..));
         let waiting_reads = WaitingReads::new(limits.max_waiting_reads);
-        let (watches, expirations) = (Watches::new(&limits), Expirations::default());
-        env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
-        let follower = Follower::new(env.node_id.clone(), incarnation, watches.clone(), expirations.clone());
+        // It applies entries out of order, so it has no key history.
+        let machine = Machine::new(Mode::Quorum, &limits, 0);
+        env.tasks.spawn_until_stopped("watches", machine.watches.clone().dispatch());
+        let follower = Follower::new(env.node_id.clone(), incarnation, machine.clone());
         let leader_interval = limits.heartbeat_interval;
         FollowerNode {
             limits,
@@ -93,10 +91,8 @@ impl FollowerNode {
             }),
             changed: Notify::new(),
             waiting_reads,
-            watches,
-            expirations,
+            machine,
             disk: None,
-            hash_check: HashCheck::new(Mode::Quorum),
             cluster_name: None,
         }
     }
@@ -113,12 +109,12 @@ impl FollowerNode {
         let (disk, follower) =
             FollowerDisk::open(settings, &node.limits, core.follower, node.incarnation).await?;
         let own = (node.incarnation.0, node.env.node_id.clone(), node.env.advertise.to_string());
-        let kept = node.hash_check.keep_in(disk.directory(), &worker, own);
+        let kept = node.machine.hash_check.keep_in(disk.directory(), &worker, own);
         let directory = disk.directory().path();
         kept.map_err(|error| format!("the data directory {} cannot be used: {error}", directory.display()))?;
         match follower.position() {
             Some((epoch, version)) => tracing::info!(%epoch, version, "the data directory is loaded"),
-            None => node.hash_check.clear(),
+            None => node.machine.hash_check.clear(),
         }
         let loaded = follower.position();
         Ok(FollowerNode {
@@ -157,7 +153,7 @@ impl FollowerNode {
 
     /// The last complete store and the version up to which it holds everything.
     pub(crate) fn complete_store(&self) -> Result<(Arc<Store>, Version), Unavailable> {
-        self.hash_check.check_trusted()?;
+        self.machine.hash_check.check_trusted()?;
         let core = self.core.lock();
         match core.follower.complete() {
             // The caller reads without the lock, and its clone outlives a snapshot that replaces the store meanwhile.
@@ -219,20 +215,20 @@ impl FollowerNode {
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
         // Another thread may have stored the version that was read, and not recorded its deadline yet.
         let _between_messages = self.core.lock();
-        self.expirations.left(key)
+        self.machine.expirations.left(key)
     }
 
     /// What fills this node's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let store = self.complete_store().map(|(store, _)| store.footprint()).unwrap_or_default();
-        let watch_history = self.watches.feed().bytes();
-        MemoryUse { store, watch_history, watches: self.watches.count(), ..MemoryUse::default() }
+        let watch_history = self.machine.watches.feed().bytes();
+        MemoryUse { store, watch_history, watches: self.machine.watches.count(), ..MemoryUse::default() }
     }
 
     /// Takes a place for a watch.
     pub(crate) fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
         self.complete_store()?;
-        self.watches.enter()
+        self.machine.watches.enter()
     }
 
     /// Every version up to this one is held.
@@ -259,7 +255,7 @@ impl FollowerNode {
 
     /// Checks that this follower holds a whole store of the epoch that it follows.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
-        self.hash_check.check_trusted()?;
+        self.machine.hash_check.check_trusted()?;
         if let Some(lost) = self.disk.as_ref().and_then(FollowerDisk::lost) {
             return Err(Unavailable::new(Reason::Overloaded, lost));
         }

@@ -17,8 +17,7 @@ use serde::{Deserialize, Serialize};
 use snapshot::StagedSnapshot;
 
 use crate::address::PeerUrl;
-use crate::machine::expiry::Expirations;
-use crate::machine::watch::Watches;
+use crate::machine::Machine;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{AgeReport, Footprint, PointInTimeView, Store, Version};
 use crate::wire::{
@@ -76,11 +75,11 @@ pub(crate) struct Follower {
     /// The number of the newest snapshot of the promised epoch, staged, installed or discarded.
     newest_snapshot: u64,
     installed_snapshot: u64,
-    watches: Watches,
-    expirations: Expirations,
+    /// Has the complete store, and hears of its changes.
+    machine: Machine,
     /// The id of its data directory, if it has one.
     directory: Option<Incarnation>,
-    /// It replays its journal, which is no news for watches and deadlines.
+    /// It replays its journal, and the machine hears only of the result.
     is_replaying: bool,
     /// A checkpoint is reading the store.
     keeps_tombstones: bool,
@@ -89,13 +88,8 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// A blank follower, which tells `watches` and `expirations` of its changes.
-    pub(crate) fn new(
-        node_id: String,
-        incarnation: Incarnation,
-        watches: Watches,
-        expirations: Expirations,
-    ) -> Follower {
+    /// A blank follower, which tells `machine` of its changes.
+    pub(crate) fn new(node_id: String, incarnation: Incarnation, machine: Machine) -> Follower {
         Follower {
             node_id,
             incarnation,
@@ -107,8 +101,7 @@ impl Follower {
             stage: None,
             newest_snapshot: 0,
             installed_snapshot: 0,
-            watches,
-            expirations,
+            machine,
             directory: None,
             is_replaying: false,
             keeps_tombstones: false,
@@ -339,7 +332,7 @@ impl Follower {
     fn note_stable(&self, stable: Version) {
         // The versions of an older epoch above its last `stable` may not be those of this one.
         if self.is_current() && !self.is_replaying {
-            self.watches.advance(stable.min(self.applied_through()));
+            self.machine.watches.advance(stable.min(self.applied_through()));
         }
     }
 

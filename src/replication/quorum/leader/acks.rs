@@ -113,8 +113,8 @@ impl Leader {
 
     /// Notifies the watches of the versions that cannot vanish any more.
     pub(super) fn advance_watches(&self, core: &Core) {
-        if self.watches.is_watched() {
-            self.watches.advance(self.final_version(core));
+        if self.machine.watches.is_watched() {
+            self.machine.watches.advance(self.final_version(core));
         }
     }
 
@@ -144,7 +144,7 @@ impl Leader {
             core.phase = Phase::Deposed(why);
             self.is_serving.store(false, Ordering::Release);
             if let Err(deposed) = self.check_serving(&core) {
-                self.watches.interrupt(&deposed);
+                self.machine.watches.interrupt(&deposed);
             }
         }
         drop(core);

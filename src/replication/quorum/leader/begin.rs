@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::{Core, Leader, LinkHandle, Phase};
+use crate::machine::Beginning;
 use crate::machine::watch::Gap;
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
@@ -82,9 +83,8 @@ impl Leader {
         self.links.get_or_init(|| plan.links.iter().map(|(url, _)| LinkHandle::new(url.clone())).collect());
         core.begin(plan, findings, &self.settings);
 
-        self.watches.replace_after(gap, self.watches.new_feed(core.version));
-        self.key_history.begin_after(core.version);
-        self.expirations.begin(&self.store, ages, Instant::now());
+        let feed = self.machine.watches.new_feed(core.version);
+        self.machine.begin(Beginning { store: self.store.clone(), ages, feed, gap }, Instant::now());
         self.inherit_leftovers(core);
     }
 

@@ -9,13 +9,13 @@ impl Leader {
     /// What fills the leader's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let log = self.core.lock().backlog.bytes();
-        let watch_history = self.watches.feed().bytes();
-        let key_history = self.key_history.usage();
+        let watch_history = self.machine.watches.feed().bytes();
+        let key_history = self.machine.key_history.usage();
         MemoryUse {
             store: self.store.footprint(),
             watch_history,
             key_history,
-            watches: self.watches.count(),
+            watches: self.machine.watches.count(),
             log,
         }
     }

@@ -7,7 +7,8 @@ use crate::reason::{Reason, Unavailable};
 impl Leader {
     /// Ends the watches whenever this leader is out of touch, until the node stops.
     pub(crate) async fn monitor_contact(&self) {
-        let mut monitor = ContactMonitor::new(self.watches.clone(), self.settings.limits.down_after());
+        let mut monitor =
+            ContactMonitor::new(self.machine.watches.clone(), self.settings.limits.down_after());
         loop {
             monitor.observe(async { self.check_contact() }).await;
         }

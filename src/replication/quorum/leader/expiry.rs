@@ -19,7 +19,11 @@ impl Leader {
         let leadership = || if self.ready().is_ok() { Leadership::Own } else { Leadership::Vacant };
         // They leave most of the tail to clients.
         let deletes_max = (self.settings.limits.max_tail / 4).clamp(1, DELETES_MAX as u64) as usize;
-        self.expirations.clone().run(leadership, graces, deletes_max, |due| self.write_due(due)).await;
+        self.machine
+            .expirations
+            .clone()
+            .run(leadership, graces, deletes_max, |due| self.write_due(due))
+            .await;
     }
 
     /// Applies an expiry, unless its key was written again. One that is rejected is due again, and one whose outcome is unknown is stored here.

@@ -38,10 +38,7 @@ use super::tally::Tally;
 use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
 use crate::config::{FOLLOWERS_MAX, MemoryConfig};
-use crate::machine::expiry::Expirations;
-use crate::machine::hash_check::HashCheck;
-use crate::machine::key_history::KeyHistory;
-use crate::machine::watch::Watches;
+use crate::machine::Machine;
 use crate::mode::{Durability, Mode};
 use crate::observe::Sampler;
 use crate::observe::fsyncs::FsyncTimer;
@@ -121,6 +118,8 @@ pub(super) struct Leader {
     pub(super) env: Environment,
     pub(super) incarnation: Incarnation,
     pub(super) core: Mutex<Core>,
+    pub(crate) machine: Machine,
+    /// The machine's store, which a leader never replaces.
     pub(super) store: Arc<Store>,
     memory: MemoryConfig,
     /// The current followers, and the W that this leader began with.
@@ -143,10 +142,6 @@ pub(super) struct Leader {
     /// Something has changed that a waiting read may depend on.
     pub(super) changed: Notify,
     pub(super) waiting_reads: WaitingReads,
-    pub(super) watches: Watches,
-    key_history: KeyHistory,
-    pub(super) expirations: Expirations,
-    pub(super) hash_check: HashCheck,
     /// An operator has accepted a loss.
     pub(super) accepted: Notify,
     /// There are [`Leftovers`].
@@ -217,19 +212,17 @@ impl Leader {
             leftovers: Leftovers::default(),
         };
 
+        let machine = Machine::new(Mode::Quorum, &settings.limits, memory.key_history_bytes);
         Leader {
             versions: env.transport.versions(),
             waiting_reads: WaitingReads::new(settings.limits.max_waiting_reads),
-            watches: Watches::new(&settings.limits),
-            key_history: KeyHistory::new(memory.key_history_bytes),
-            expirations: Expirations::default(),
-            hash_check: HashCheck::new(Mode::Quorum),
             settings,
             cluster_name: None,
             env,
             incarnation,
             core: Mutex::new(core),
-            store: Arc::new(Store::new()),
+            store: machine.store(),
+            machine,
             memory,
             is_serving: AtomicBool::new(false),
             start_wait_ends: Instant::now() + starting::START_WAIT,
@@ -296,7 +289,7 @@ impl Leader {
     /// Refuses unless the leader serves.
     pub(super) fn check_serving(&self, core: &Core) -> Result<(), Unavailable> {
         match &core.phase {
-            Phase::Serving => self.hash_check.check_trusted(),
+            Phase::Serving => self.machine.hash_check.check_trusted(),
             Phase::Recovering => Err(Unavailable::new(Reason::Recovering, self.recovery_message(core))),
             Phase::Deposed(why) => Err(Unavailable::new(Reason::Deposed, why.clone())),
         }

@@ -19,7 +19,7 @@ use crate::wire::{PeekReply, Refusal, RefusalReason, Success, follower_list_id};
 impl Leader {
     /// Reads a key from the leader's store, whether the write was acknowledged or not.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
-        if !self.is_serving.load(Ordering::Acquire) || self.hash_check.is_outvoted() {
+        if !self.is_serving.load(Ordering::Acquire) || self.machine.hash_check.is_outvoted() {
             self.check_serving(&self.core.lock()).map_err(ReadError::Unavailable)?;
         }
         Found::live(self.store.get(key)).ok_or(ReadError::KeyNotFound)
@@ -27,11 +27,11 @@ impl Leader {
 
     /// Takes a place for a watch.
     pub(crate) fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
-        let place = self.watches.enter()?;
+        let place = self.machine.watches.enter()?;
         let core = self.core.lock();
         self.check_serving(&core)?;
         // Acknowledgements that came before there was a watch have not advanced it.
-        self.watches.advance(self.final_version(&core));
+        self.machine.watches.advance(self.final_version(&core));
         Ok(place)
     }
 
@@ -39,7 +39,7 @@ impl Leader {
     pub(crate) fn key_history(&self) -> Result<HistoryView, Unavailable> {
         let core = self.core.lock();
         self.check_serving(&core)?;
-        Ok(self.key_history.view(self.final_version(&core)))
+        Ok(self.machine.key_history.view(self.final_version(&core)))
     }
 
     pub(crate) async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {

@@ -309,8 +309,8 @@ fn a_deposed_leader_refuses_for_good() {
 async fn whoever_watches_a_deposed_leader_is_sent_away() {
     let shared = serving(3, 2, 10);
     let tasks = Tasks::new();
-    tasks.spawn_until_stopped("watches", shared.watches.clone().dispatch());
-    let mut watch = shared.watches.enter().unwrap().open(Filter::Prefix("".into()), None).unwrap();
+    tasks.spawn_until_stopped("watches", shared.machine.watches.clone().dispatch());
+    let mut watch = shared.machine.watches.enter().unwrap().open(Filter::Prefix("".into()), None).unwrap();
     shared.deposed(Epoch { number: 2_000, leader: Incarnation(2) });
     let told = timeout(Duration::from_secs(1), watch.next()).await;
     std::assert_matches!(told, Ok(Watched::Lagged));

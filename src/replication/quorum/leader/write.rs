@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Core, Leader};
+use crate::machine::Effect;
 use crate::mode::Durability;
 use crate::reason::Unavailable;
 use crate::replication::outcome::{Committed, Request, WriteFailure, Written};
@@ -112,13 +113,27 @@ impl Leader {
             core.backlog.append(outgoing);
             self.apply(core, entry, group, now);
         }
-        self.remember_request(admitted.companion, group.last, now);
+        if let Some(companion) = admitted.companion {
+            let is_new = self.machine.remember(companion, group.last, now);
+            assert!(is_new, "R16: the request of version {} is remembered already", group.last);
+        }
         self.drop_tombstones(core);
 
         let quorum = self.quorum_of(options.quorum);
         let acks = core.open_tally(group, quorum);
         let on_disk = (options.durability == Durability::Disk).then(|| self.goal_of_write(group.last));
         Stored { version: group.last, quorum, on_disk, acks }
+    }
+
+    /// Puts an entry into the store, and tells the machine.
+    fn apply(&self, core: &mut Core, entry: Entry, group: Group, now: Instant) {
+        self.note_leftovers(core, &entry);
+
+        let was_leased = self.store.tie_of(&entry.key).is_some();
+        let Ok(held) = self.store.replace(&entry) else {
+            panic!("Q9: version {} is below the one that its key has", entry.version);
+        };
+        self.machine.note(entry, group, Effect::Replaced { held, was_leased }, now);
     }
 
     /// Has the links send what was stored to all followers, and waits until its quorum holds it.

@@ -118,7 +118,7 @@ impl Link {
     }
 
     async fn heartbeat(&self, epoch: Epoch, to: Incarnation) -> Result<(), PeerError> {
-        let graces = self.shared.expirations.graces();
+        let graces = self.shared.machine.expirations.graces();
         let (round, request) = {
             let core = self.shared.core.lock();
             let request = HeartbeatRequest {

@@ -111,7 +111,7 @@ impl Link {
     }
 
     async fn send_snapshot(&self, sending: &Sending) -> Result<(), &'static str> {
-        if self.shared.hash_check.is_outvoted() {
+        if self.shared.machine.hash_check.is_outvoted() {
             return Err("a majority contradicts this leader's data");
         }
         let begin = SnapshotPart::Begin {
@@ -139,7 +139,7 @@ impl Link {
         let end = SnapshotPart::End {
             count,
             checksum,
-            ages: self.shared.expirations.ages().report(Instant::now()),
+            ages: self.shared.machine.expirations.ages().report(Instant::now()),
             forgotten_through: {
                 let at_start = self.shared.core.lock().findings.additions.forgotten_through;
                 at_start.map(|at_start| at_start.max(self.shared.store.forgotten_through()))

@@ -9,8 +9,8 @@ use crate::wire::{Addressee, PeerPath, call};
 impl Replica for Side {
     fn hash_check(&self) -> &HashCheck {
         match self {
-            Side::Leader(shared) => &shared.hash_check,
-            Side::Follower(node) => &node.hash_check,
+            Side::Leader(shared) => &shared.machine.hash_check,
+            Side::Follower(node) => &node.machine.hash_check,
         }
     }
 

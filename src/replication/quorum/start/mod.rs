@@ -241,7 +241,7 @@ impl<'a> Recovery<'a> {
 
     /// The grace periods of the last leader, and the longest outage that its followers have seen. Nothing if keep-alives may be lost.
     fn inherited_graces(&self, adoption: &Adoption) -> Graces {
-        if !self.shared.expirations.has_keys() {
+        if !self.shared.machine.expirations.has_keys() {
             return Graces::since(Instant::now());
         }
         if adoption.loss_accepted || adoption.memory_lost_above.is_some() {

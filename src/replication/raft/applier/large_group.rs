@@ -6,6 +6,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::Applier;
+use crate::machine::Effect;
 use crate::store::{Companion, Entry, Group, LeaseId, Store, Tied, Version};
 
 /// Keys that are counted or removed before other tasks get their turn: about a millisecond.
@@ -68,8 +69,8 @@ impl Applier {
                 version += 1;
                 let entry = Entry { key, version, change: change.clone() };
                 store.apply(&entry);
-                self.expirations.note(&entry, now);
-                self.watches.feed().record(entry, group);
+                // The key history leaves out the values of leased keys.
+                self.machine.note(entry, group, Effect::Stored, now);
             }
             store.drop_tombstones(version);
             let count = ties.len();
@@ -114,7 +115,7 @@ mod tests {
         let directory = Folder::new();
         let mut applier = Applier::new(&directory.directory(), Disk::Threads).unwrap();
         let (reader, watches, now, kept) =
-            (applier.reader(), applier.watches(), Instant::now(), Default::default());
+            (applier.reader(), applier.machine.watches.clone(), Instant::now(), Default::default());
         let (store, key) = (reader.store(), |nth: usize| Key::from(format!("k{nth:05}")));
         let lease = LeaseId::new(Ttl::new(Ttl::MAX).unwrap(), 1);
         applier.transact(&store, &lease.grant(), &kept, now).await;

@@ -1,4 +1,4 @@
-//! The state machine: applies committed commands, in order, to the [`Store`].
+//! openraft's state machine: applies committed commands, in order, to the [`Store`], and tells the [`Machine`].
 //!
 //! Every node must decide alike on the version of each write (1, 2, 3, … across all keys), on `if_version`, on deletes
 //! of missing keys, and on repeated writes ([`Dedup`]). A refused write gets no version. All nodes apply the same
@@ -27,7 +27,7 @@ pub(crate) use large_group::pause_after;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchSender;
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 pub(crate) use reader::Reader;
 use tokio::time::Instant;
 
@@ -38,24 +38,22 @@ use super::types::proposal::{Operation, Proposal};
 use super::types::runtime;
 use super::types::{Command, LogId, Outcome, Outcomes, SnapshotMeta, StoredMembership, Types, WriteId};
 use crate::config::Limits;
-use crate::machine::expiry::Expirations;
-use crate::machine::key_history::{Applying, KeyHistory};
-use crate::machine::watch::Watches;
+use crate::machine::{Beginning, Effect, Machine};
+use crate::mode::Mode;
 use crate::replication::history::Applied;
 use crate::storage::disk::Disk;
 use crate::storage::{Database, Directory};
 use crate::store::{
-    Ages, Companion, Decided, Entry, Group, KeptKeys, Store, Transaction, TransactionOutcome, Version,
-    lease_of,
+    Companion, Decided, Entry, Group, KeptKeys, Store, Transaction, TransactionOutcome, Version, lease_of,
 };
 use outcomes::RecentOutcomes;
 
 type Snapshot = openraft::alias::SnapshotOf<Types, SnapshotFile>;
 
-/// The machine.
+/// Applies the log.
 pub(crate) struct Applier {
     disk: Disk,
-    store: Arc<RwLock<Arc<Store>>>,
+    machine: Machine,
     applied: runtime::WatchSender<Applied>,
     version: Version,
     last_applied: Option<LogId>,
@@ -65,15 +63,12 @@ pub(crate) struct Applier {
     /// The log's database, which a snapshot waits for before it takes its place.
     database: Option<Arc<Database>>,
     recent: Arc<Mutex<RecentOutcomes>>,
-    watches: Watches,
-    key_history: KeyHistory,
     /// Until then it applies entries of an unknown age: from its own log, or those that it has missed.
     has_caught_up: bool,
     /// Tells it so: see [`Peers::is_current`](super::network::peers::Peers::is_current).
     is_current: Arc<AtomicBool>,
     /// The last of those entries.
     replayed: Arc<Mutex<Applied>>,
-    expirations: Expirations,
     /// See [`Reader::kept`].
     kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
     /// Bytes of the commands that were applied since the last snapshot began.
@@ -83,11 +78,11 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// An empty machine whose snapshots are in `directory`. openraft loads the saved snapshot into it.
+    /// An applier with an empty store, whose snapshots are in `directory`. openraft loads the saved snapshot into it.
     pub(crate) fn new(directory: &Directory, disk: Disk) -> io::Result<Applier> {
         Ok(Applier {
             disk,
-            store: Arc::new(RwLock::new(Arc::new(Store::new()))),
+            machine: Machine::new(Mode::Raft, &Limits::default(), 0),
             applied: runtime::channel(Applied::default()).0,
             version: 0,
             last_applied: None,
@@ -96,19 +91,16 @@ impl Applier {
             snapshots: SnapshotStore::open(directory)?,
             database: None,
             recent: Arc::default(),
-            watches: Watches::new(&Limits::default()),
-            key_history: KeyHistory::new(0),
             has_caught_up: false,
             is_current: Arc::default(),
             replayed: Arc::default(),
-            expirations: Expirations::default(),
             kept: Arc::default(),
             log_growth: Arc::default(),
             turn: Arc::default(),
         })
     }
 
-    /// The same machine, whose snapshots wait for what the log has handed to `database`.
+    /// The same applier, whose snapshots wait for what the log has handed to `database`.
     ///
     /// A snapshot may end within a tail that was truncated, or contain entries that are not on disk yet. The log's
     /// requests are only queued. If the snapshot were in place before they are carried out, a node that dies in between
@@ -119,24 +111,13 @@ impl Applier {
         self
     }
 
-    /// The same machine, which tells these watches of its changes.
+    /// The same applier for the machine of a running member, before anything was applied. Its changes have a
+    /// time once the member `is_current`.
     #[must_use]
-    pub(crate) fn watched_by(mut self, watches: Watches) -> Applier {
-        self.watches = watches;
-        self
-    }
-
-    /// The same machine with a key history of `bytes_max`, whose changes have a time once the member `is_current`.
-    #[must_use]
-    pub(crate) fn with_key_history(mut self, bytes_max: usize, is_current: Arc<AtomicBool>) -> Applier {
-        self.key_history = KeyHistory::new(bytes_max);
+    pub(crate) fn feeding(mut self, machine: Machine, is_current: Arc<AtomicBool>) -> Applier {
+        self.machine = machine;
         self.is_current = is_current;
         self
-    }
-
-    /// The watches.
-    pub(crate) fn watches(&self) -> Watches {
-        self.watches.clone()
     }
 
     /// The snapshots.
@@ -155,12 +136,17 @@ impl Applier {
             self.last_applied.is_none() && self.version == 0,
             "G6: a backup is restored over existing data"
         );
-        self.expirations.begin(&store, Ages::default(), Instant::now());
-        *self.store.write() = Arc::new(store);
+        self.replace_store(store, version);
         self.skip_versions(version);
-        self.watches.replace(self.watches.new_feed(version));
-        self.key_history.begin_after(version);
         self.advance();
+    }
+
+    /// Lets the machine begin again with a store at this version. Returns the old store.
+    fn replace_store(&self, store: Store, version: Version) -> Arc<Store> {
+        // Every store of a member is of one history, so the ages that it knows still hold.
+        let ages = self.machine.expirations.ages();
+        let feed = self.machine.watches.new_feed(version);
+        self.machine.begin(Beginning { store: Arc::new(store), ages, feed, gap: None }, Instant::now())
     }
 
     /// Gives no version up to this one any more.
@@ -171,14 +157,12 @@ impl Applier {
     /// For those who read.
     pub(crate) fn reader(&self) -> Reader {
         Reader {
-            store: self.store.clone(),
+            machine: self.machine.clone(),
             applied: self.applied.subscribe(),
             recent: self.recent.clone(),
             replayed: self.replayed.clone(),
             dedup: self.dedup.clone(),
             turn: self.turn.clone(),
-            expirations: self.expirations.clone(),
-            key_history: self.key_history.clone(),
             kept: self.kept.clone(),
         }
     }
@@ -188,7 +172,7 @@ impl Applier {
     async fn apply_command(&mut self, command: &Command) -> (Outcomes, Vec<u32>) {
         self.log_growth.fetch_add(command.text().get().len() as u64, Ordering::Relaxed);
 
-        let store = self.store.read().clone();
+        let store = self.machine.store();
         let now = Instant::now();
         let mut outcomes = Vec::new();
         let mut repeats = Vec::new();
@@ -277,9 +261,9 @@ impl Applier {
         };
         if !outcome.is_replayed {
             bookkeeping.extend(entries);
-            let deadlines = self.expirations.save(kept.branch(outcome.succeeded));
+            let deadlines = self.machine.expirations.save(kept.branch(outcome.succeeded));
             outcome.version = self.put_group(store, bookkeeping, companion, now).await;
-            self.expirations.restore(deadlines);
+            self.machine.expirations.restore(deadlines);
         }
         Outcome::Transaction(Arc::new(outcome))
     }
@@ -325,9 +309,7 @@ impl Applier {
     ) {
         entries.into_iter().for_each(|entry| self.put(store, entry, group, now));
         if let Some(companion) = companion {
-            self.expirations.note_request(group.last, companion.ttl(), now);
-            self.key_history.note_request(&companion, group.last);
-            store.remember(companion, group.last);
+            self.machine.remember(companion, group.last, now);
         }
     }
 
@@ -346,19 +328,18 @@ impl Applier {
             store.remove_tie(tie, entry.version);
         }
 
-        let is_replayed = !self.has_caught_up;
-        self.key_history.apply(store, &entry, Applying { group, was_leased, is_replayed });
+        let effect =
+            store.replace(&entry).map_or(Effect::Outdated, |held| Effect::Replaced { held, was_leased });
         if entry.change.is_delete() {
             // The log is applied in order, so no older write of this key can arrive later.
             store.drop_tombstones(entry.version);
         }
-        self.expirations.note(&entry, now);
-        self.watches.feed().record(entry, group);
+        self.machine.note(entry, group, effect, now);
     }
 
     fn advance(&mut self) {
         // Only committed entries are applied, in order: all that was recorded is final.
-        self.watches.advance(self.version);
+        self.machine.watches.advance(self.version);
         let index = self.last_applied.map_or(0, |log_id| log_id.index);
         // Also while nobody reads.
         self.applied.send_if_modified(|applied| {
@@ -422,6 +403,7 @@ impl RaftStateMachine<Types> for Applier {
             if !self.has_caught_up {
                 // An entry with a responder was proposed here, just now.
                 self.has_caught_up = responder.is_some() || self.is_current.load(Ordering::Acquire);
+                self.machine.key_history.set_replaying(!self.has_caught_up);
             }
 
             let before = self.version;
@@ -453,7 +435,7 @@ impl RaftStateMachine<Types> for Applier {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         // openraft applies no entry meanwhile, so the view, the version and the outcomes belong together.
-        let view = self.store.read().open_view("", self.version, usize::MAX);
+        let view = self.machine.store().open_view("", self.version, usize::MAX);
         self.log_growth = Arc::default();
         Builder {
             snapshots: self.snapshots.clone(),
@@ -491,17 +473,13 @@ impl RaftStateMachine<Types> for Applier {
         *version = contents.head.version;
         let highest = contents.store.highest_version();
         assert!(highest <= contents.head.version, "R5: a snapshot holds version {highest}, above its own");
-        self.expirations.begin(&contents.store, self.expirations.ages(), Instant::now());
-        let replaced = std::mem::replace(&mut *self.store.write(), Arc::new(contents.store));
+        let replaced = self.replace_store(contents.store, contents.head.version);
         if matches!(self.disk, Disk::Threads) {
             // Freeing millions of keys would hold up the heartbeats.
             tokio::task::spawn_blocking(move || drop(replaced));
         }
 
-        // Nobody knows the changes that led to the snapshot, so watches and the key history begin after it.
         self.version = contents.head.version;
-        self.watches.replace(self.watches.new_feed(self.version));
-        self.key_history.begin_after(self.version);
         *self.dedup.lock() = contents.dedup;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

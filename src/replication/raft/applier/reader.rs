@@ -1,31 +1,28 @@
-//! What the readers of a state machine see.
+//! What readers see of the applier: how far it is, and the outcomes of its entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use super::outcomes::RecentOutcomes;
-use crate::machine::expiry::Expirations;
-use crate::machine::key_history::KeyHistory;
+use crate::machine::Machine;
 use crate::replication::history::Applied;
 use crate::replication::history::OpOutcome;
 use crate::replication::raft::types::dedup::Dedup;
 use crate::replication::raft::types::{WriteId, runtime};
 use crate::store::{Group, KeptKeys, PointInTimeView, Store, Version};
 
-/// The readers' access to the machine. Cheap to clone.
+/// The readers' access to the applier. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Reader {
-    pub(super) store: Arc<RwLock<Arc<Store>>>,
+    pub machine: Machine,
     pub(super) applied: runtime::WatchReceiver<Applied>,
     pub(super) recent: Arc<Mutex<RecentOutcomes>>,
     pub(super) replayed: Arc<Mutex<Applied>>,
     pub(super) dedup: Arc<Mutex<Dedup>>,
     pub(super) turn: Arc<Mutex<Version>>,
-    pub expirations: Expirations,
-    pub key_history: KeyHistory,
     /// The writes with `keep_ttl` that this node has proposed. The log does not tell them from others.
     pub kept: Arc<Mutex<BTreeMap<WriteId, KeptKeys>>>,
 }
@@ -33,7 +30,7 @@ pub(crate) struct Reader {
 impl Reader {
     /// The store. Installing a snapshot replaces it, so ask again for each read.
     pub(crate) fn store(&self) -> Arc<Store> {
-        self.store.read().clone()
+        self.machine.store()
     }
 
     /// The store, and the version of the last entry applied to it.
@@ -78,7 +75,7 @@ impl Reader {
     /// Waits until `is_enough`.
     pub(crate) async fn wait_until(&self, is_enough: impl Fn(Applied) -> bool + Send) {
         let mut applied = self.applied.clone();
-        // An error means that the machine has ended, and the node with it. Nothing will be applied any more.
+        // An error means that the applier has ended, and the node with it. Nothing will be applied any more.
         if applied.wait_until(move |applied| is_enough(*applied)).await.is_err() {
             std::future::pending::<()>().await;
         }

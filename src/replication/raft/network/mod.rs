@@ -505,6 +505,7 @@ mod tests {
             Duration::from_millis(600),
             Duration::from_millis(300),
             EntryRows::new(Observer::default()),
+            Arc::new(crate::machine::hash_check::HashCheck::new(crate::mode::Mode::Raft)),
         )
     }
 

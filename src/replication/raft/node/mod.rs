@@ -83,13 +83,13 @@ impl Raft {
     /// What fills this member's memory.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let store = self.0.reader.store().footprint();
-        let watch_history = self.0.watches.feed().bytes();
-        let key_history = self.0.reader.key_history.usage();
+        let watch_history = self.0.machine.watches.feed().bytes();
+        let key_history = self.0.machine.key_history.usage();
         MemoryUse {
             store,
             watch_history,
             key_history,
-            watches: self.0.watches.count(),
+            watches: self.0.machine.watches.count(),
             log: self.0.log.cache_bytes(),
         }
     }
@@ -249,12 +249,12 @@ impl Raft {
 
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
-        self.0.expirations.left(key)
+        self.0.machine.time_left(key)
     }
 
     /// The age that a version has at least, if that is known.
     pub(crate) fn min_age(&self, version: Version) -> Option<Duration> {
-        self.0.expirations.min_age(version)
+        self.0.machine.expirations.min_age(version)
     }
 
     /// The wait for the ages from before this member's start.
@@ -275,12 +275,12 @@ impl Raft {
     /// Takes a place for a watch.
     pub fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
         check_current(&self.0.cluster.peers)?;
-        self.0.watches.enter()
+        self.0.machine.watches.enter()
     }
 
     /// The changes that this member has applied, with the values that they replaced.
     pub fn key_history(&self) -> HistoryView {
-        self.0.reader.key_history.view(self.version())
+        self.0.machine.key_history.view(self.version())
     }
 
     /// The address of the leader, as far as this node knows.
@@ -516,7 +516,9 @@ impl Raft {
                 let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
                 check_current(&shared.cluster.peers).map_err(refused)?;
                 Ok(match request.wants_ages {
-                    true => encode(&AgesReply { ages: shared.expirations.ages().report(Instant::now()) }),
+                    true => {
+                        encode(&AgesReply { ages: shared.machine.expirations.ages().report(Instant::now()) })
+                    }
                     false => encode(&peek(&shared.reader, &request.key)),
                 })
             }

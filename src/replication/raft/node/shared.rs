@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::machine::expiry::Expirations;
-use crate::machine::watch::Watches;
+use crate::machine::Machine;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::raft::applier::Reader;
 use crate::replication::raft::cluster::Cluster;
@@ -28,14 +27,13 @@ pub(crate) struct MemberShared {
     pub(crate) disk: Disk,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) log: Log,
+    pub(crate) machine: Machine,
     pub(crate) reader: Reader,
     pub(crate) writes: Writes,
     pub(crate) reads: Reads,
     pub(crate) waiting_reads: WaitingReads,
     /// Cancelled when the node closes its port, so that no leader reaches it any more.
     pub(crate) stopping: CancellationToken,
-    pub(crate) watches: Watches,
-    pub(crate) expirations: Expirations,
     pub(crate) admission: Admission,
     pub(crate) receiver: Receiver,
     pub(crate) tasks: Tasks,

@@ -21,8 +21,9 @@ use tokio_util::sync::CancellationToken;
 use super::shared::MemberShared;
 use crate::config::MemoryConfig;
 use crate::config::Synchronous;
+use crate::machine::Machine;
 use crate::machine::expiry::{DELETES_MAX, Leadership};
-use crate::machine::watch::Watches;
+use crate::mode::Mode;
 use crate::replication::backup::Restore;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::intents::end_session;
@@ -117,10 +118,19 @@ pub(crate) async fn start(
         },
         new_cluster_id: new_cluster_id.clone(),
     };
+    let machine = Machine::new(Mode::Raft, &settings.limits, memory.key_history_bytes);
     let peers_of = |identity: &Identity| {
-        let (rows, lease) = (EntryRows::new(env.observer.clone()), settings.member.election_timeout_max);
-        let mut peers =
-            Peers::new(own_node(identity), env.transport.clone(), settings.rpc_timeout(), lease, rows);
+        let rows = EntryRows::new(env.observer.clone());
+        let lease = settings.member.election_timeout_max;
+        let hash_check = machine.hash_check.clone();
+        let mut peers = Peers::new(
+            own_node(identity),
+            env.transport.clone(),
+            settings.rpc_timeout(),
+            lease,
+            rows,
+            hash_check,
+        );
         peers.is_replica = is_replica;
         peers.listens_on_loopback = listens_on_loopback;
         peers.lookup.clone_from(&lookup);
@@ -143,14 +153,14 @@ pub(crate) async fn start(
     let LoadedFolder { database, identity, facts, applier } = loaded;
     let storage_id = identity.storage_id;
     let peers = Arc::new(peers_of(&identity));
-    let applier = applier.with_key_history(memory.key_history_bytes, peers.current_flag());
+    let applier = applier.feeding(machine.clone(), peers.current_flag());
 
-    let (snapshots, reader, watches) = (applier.snapshots(), applier.reader(), applier.watches());
-    let expirations = reader.expirations.clone();
-    env.tasks.spawn_until_stopped("watches", watches.clone().dispatch());
+    let snapshots = applier.snapshots();
+    let reader = applier.reader();
+    env.tasks.spawn_until_stopped("watches", machine.watches.clone().dispatch());
     let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
     let own = (storage_id, settings.node_id.clone(), env.advertise.to_string());
-    peers
+    machine
         .hash_check
         .keep_in(database.directory(), &env.disk, own)
         .map_err(|error| failed(error.to_string()))?;
@@ -187,8 +197,7 @@ pub(crate) async fn start(
         ),
         stopping: CancellationToken::new(),
         waiting_reads: WaitingReads::new(cluster.settings.limits.max_waiting_reads),
-        watches,
-        expirations,
+        machine,
         reads,
         admission: Admission::start(cluster.clone(), &env.tasks),
         receiver: Receiver::new(
@@ -210,8 +219,12 @@ pub(crate) async fn start(
     };
     spawn_background(&shared, &env.tasks);
     env.tasks.spawn_until_stopped("expiry", write_due(&shared));
-    let ages =
-        ages::run(cluster.clone(), shared.reader.clone(), shared.expirations.clone(), env.disk.clone());
+    let ages = ages::run(
+        cluster.clone(),
+        shared.reader.clone(),
+        shared.machine.expirations.clone(),
+        env.disk.clone(),
+    );
     env.tasks.spawn_until_stopped("ages", ages);
     env.tasks.spawn("raft", run_until_stopped(cluster, database, env.clone()));
     Ok(shared)
@@ -240,7 +253,7 @@ fn write_due(shared: &MemberShared) -> impl Future<Output = ()> + Send + 'static
         Some(_) if cluster.check_quorum().is_ok() => Leadership::Own,
         _ => Leadership::Vacant,
     };
-    shared.expirations.clone().run(leadership, Graces::since(Instant::now()), DELETES_MAX, write)
+    shared.machine.expirations.clone().run(leadership, Graces::since(Instant::now()), DELETES_MAX, write)
 }
 
 /// The contents of the folder.
@@ -276,11 +289,11 @@ async fn load(
     };
     let forms = settings.member.bootstrap || settings.member.peers.is_empty();
     let founder = Founder { directory, disk: &env.disk, storage_id: identity.storage_id, forms, member };
-    // This comes before the machine opens the snapshot in the folder, because a restore replaces it.
+    // This comes before the applier opens the snapshot in the folder, because a restore replaces it.
     let (identity, mut facts) = restore(founder, &database, identity, facts, wanted).await?;
     let database = Arc::new(database);
     let applier = Applier::new(database.directory(), env.disk.clone()).map_err(|error| error.to_string())?;
-    let applier = applier.ordered_after(database.clone()).watched_by(Watches::new(&settings.limits));
+    let applier = applier.ordered_after(database.clone());
     let head = applier.snapshot_head();
     // Checked before the log is repaired: only a snapshot of this cluster may decide which entries are removed.
     check_snapshot(&identity, &facts, head.as_ref())?;

@@ -17,7 +17,8 @@ impl Raft {
     /// Starts the task that ends the watches whenever this member is out of touch.
     pub fn start_contact_probe(&self) {
         let shared = self.0.clone();
-        let mut monitor = ContactMonitor::new(shared.watches.clone(), shared.cluster.settings.rpc_timeout());
+        let mut monitor =
+            ContactMonitor::new(shared.machine.watches.clone(), shared.cluster.settings.rpc_timeout());
         let time_limit = monitor.interval();
         self.0.tasks.spawn_until_stopped("watch contact", async move {
             loop {

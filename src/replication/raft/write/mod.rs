@@ -106,7 +106,7 @@ impl Writes {
         let (queue, waiting) = mpsc::channel(WRITE_QUEUE_MAX);
         let arrival = Arrival::track(capacity.reader.clone(), tasks);
         let own = Arc::new(OwnWrites::new(capacity.reader.clone()));
-        let expirations = capacity.reader.expirations.clone();
+        let expirations = capacity.reader.machine.expirations.clone();
 
         let shared = cluster.clone();
         tasks.spawn_until_stopped("write batches", async move {

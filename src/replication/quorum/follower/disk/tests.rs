@@ -292,8 +292,7 @@ async fn a_newer_journal_is_called_newer() {
     rig.tasks.join(Duration::ZERO).await;
     drop(rig.node);
     let settings = || DiskSettings::new(rig.folder.path().to_owned(), 1, Disk::Threads);
-    let blank =
-        || Follower::new("f".into(), Incarnation(1), recovering(1, 1, 9).watches.clone(), Default::default());
+    let blank = || Follower::new("f".into(), Incarnation(1), recovering(1, 1, 9).machine.clone());
     let (disk, _) =
         FollowerDisk::open(settings(), &Limits::default(), blank(), Incarnation(1)).await.unwrap();
     disk.journal.append("start", br#"{"format":3}"#, None);

@@ -33,7 +33,7 @@ impl FollowerNode {
 
     /// Ends the watches whenever this follower is out of touch, until the node stops.
     pub(crate) async fn monitor_contact(&self) {
-        let mut monitor = ContactMonitor::new(self.watches.clone(), self.limits.down_after());
+        let mut monitor = ContactMonitor::new(self.machine.watches.clone(), self.limits.down_after());
         let mut applied = 0;
         loop {
             let (before, has_readers) =

@@ -134,7 +134,7 @@ impl FollowerNode {
     /// Returns a page of the store to a starting leader, unless this node is quarantined.
     fn pull(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let request = parse_message(body)?;
-        self.hash_check.check_trusted_by_peers()?;
+        self.machine.hash_check.check_trusted_by_peers()?;
 
         let reply = self.core.lock().follower.pull(&request, self.limits.batch_max_bytes)?;
         Ok(reply.to_json())
@@ -146,9 +146,9 @@ impl FollowerNode {
 
         // A quarantined node still takes part in the hash check, but serves no keys.
         if let Some(request) = request.state_hash {
-            return Ok(encode(&self.hash_check.handle(self.held(), request)));
+            return Ok(encode(&self.machine.hash_check.handle(self.held(), request)));
         }
-        self.hash_check.check_trusted_by_peers()?;
+        self.machine.hash_check.check_trusted_by_peers()?;
 
         // Not through `accept`: any node may ask, so this is no sign of life of the leader.
         let reply = self.core.lock().follower.peek(&request.key)?;
@@ -170,7 +170,7 @@ impl FollowerNode {
         };
 
         // No leader may recover from a quarantined store, so its follower claims to be empty.
-        reply.withholds = reply.complete.is_some() && self.hash_check.is_outvoted();
+        reply.withholds = reply.complete.is_some() && self.machine.hash_check.is_outvoted();
         if reply.withholds {
             reply.complete = None;
         }
@@ -185,7 +185,7 @@ impl FollowerNode {
         let data_epoch = reply.complete.as_ref().map(|state| state.data_epoch);
         let graces = self.core.lock().graces.clone().filter(|(epoch, _)| Some(*epoch) == data_epoch);
         reply.graces = graces.and_then(|(_, graces)| graces.report(Instant::now()));
-        let ages = self.expirations.ages().report(Instant::now());
+        let ages = self.machine.expirations.ages().report(Instant::now());
 
         // The promise is on disk before the response, or a restart would let an older leader back in.
         self.sync_terms().await?;
@@ -240,9 +240,9 @@ impl FollowerNode {
             disk.sync_all().await?;
         }
         if std::mem::take(&mut self.core.lock().is_replaced) {
-            self.hash_check.clear();
+            self.machine.hash_check.clear();
         }
-        let saved = self.hash_check.save().await;
+        let saved = self.machine.hash_check.save().await;
         saved.map_err(|error| Refusal::new(RefusalReason::Unavailable, error.to_string()))
     }
 

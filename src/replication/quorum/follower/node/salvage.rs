@@ -13,7 +13,7 @@ impl FollowerNode {
         allows_gaps: bool,
         preserved_bytes_max: usize,
     ) -> Result<Option<Viewed>, Unavailable> {
-        self.hash_check.check_trusted()?;
+        self.machine.hash_check.check_trusted()?;
         let core = self.core.lock();
         if self.has_contact(&core) && core.follower.is_current() {
             return Ok(None);

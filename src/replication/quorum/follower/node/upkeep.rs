@@ -86,7 +86,7 @@ impl FollowerNode {
             );
         }
         disk.record_stop(&self.core.lock().follower);
-        if let Err(error) = self.hash_check.save().await {
+        if let Err(error) = self.machine.hash_check.save().await {
             tracing::error!("{error}: empty DATA_DIR before this node is started again");
         }
         match disk.sync_all().await {

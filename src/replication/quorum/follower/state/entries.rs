@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::{Follower, HELD_RANGES_MAX};
-use crate::machine::expiry::Expirations;
+use crate::machine::{Effect, Machine};
 use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{Companion, Entry, Feed, Group, Store, Version};
 use crate::wire::{Refusal, RefusalReason, ReplicateReply, ReplicateRequest, Success, WireEntry};
@@ -61,16 +61,18 @@ impl Follower {
         now: Instant,
     ) -> Result<(), Refusal> {
         let is_current = self.is_current();
-        // Nobody reads the stage, and its deadlines begin when it is installed.
-        let is_in_use = self.stage.is_none() && !self.is_replaying;
-
-        let mut feed_in_use = None;
-        let (store, held, feed) = match (&mut self.stage, &mut self.complete) {
+        let mut destination = match (&mut self.stage, &mut self.complete) {
             // The stage will replace the present store, so it must have every entry that is acknowledged now.
-            (Some(stage), _) => (&stage.store, &mut stage.held, &mut stage.feed),
+            (Some(stage), _) => Destination {
+                store: &stage.store,
+                held: &mut stage.held,
+                listener: Listener::Stage(&mut stage.feed),
+            },
             // A store of an older epoch may lack what the new epoch began with.
             (None, Some(complete)) if is_current => {
-                (&*complete.store, &mut complete.held, &mut **feed_in_use.insert(self.watches.feed()))
+                let listener =
+                    if self.is_replaying { Listener::Nobody } else { Listener::Machine(&self.machine) };
+                Destination { store: &complete.store, held: &mut complete.held, listener }
             }
             _ => {
                 let message = "there is no store of this epoch here to put entries into: begin a snapshot";
@@ -78,7 +80,7 @@ impl Follower {
             }
         };
 
-        if has_too_many_gaps(held, &batch.entries) {
+        if has_too_many_gaps(destination.held, &batch.entries) {
             // The leader will send another snapshot, so this one is of no more use.
             self.stage = None;
             let message =
@@ -86,9 +88,7 @@ impl Follower {
             return self.refuse(RefusalReason::Incomplete, message);
         }
 
-        let expirations = is_in_use.then_some(&self.expirations);
-        let feed = (!self.is_replaying).then_some(feed);
-        Destination { store, held, expirations, feed }.apply(batch, groups, now);
+        destination.apply(batch, groups, now);
         Ok(())
     }
 }
@@ -104,13 +104,22 @@ pub(super) struct CheckedEntries {
 struct Destination<'a> {
     store: &'a Store,
     held: &'a mut VersionSet,
-    expirations: Option<&'a Expirations>,
-    feed: Option<&'a mut Feed>,
+    listener: Listener<'a>,
+}
+
+/// Who hears of the changes of a store.
+enum Listener<'a> {
+    /// The store is in use.
+    Machine(&'a Machine),
+    /// The store is staged. The machine gets it with this feed, once it is installed.
+    Stage(&'a mut Feed),
+    /// The journal is being replayed. The machine gets the store at the end.
+    Nobody,
 }
 
 impl Destination<'_> {
-    fn apply(self, batch: CheckedEntries, groups: Vec<Group>, now: Instant) {
-        let Destination { store, held, expirations, mut feed } = self;
+    fn apply(&mut self, batch: CheckedEntries, groups: Vec<Group>, now: Instant) {
+        let store = self.store;
         let mut groups = groups.into_iter().peekable();
         let mut companions = batch.companions.into_iter().peekable();
         let mut group = Group::single(0);
@@ -129,26 +138,29 @@ impl Destination<'_> {
             }
 
             // A duplicate must not be applied again: its key may have been deleted, and the tombstone dropped.
-            if !held.insert(entry.version) {
-                continue;
-            }
-            let is_newest = store.apply(&entry);
-
-            if is_newest && let Some(expirations) = expirations {
-                expirations.note(&entry, now);
-            }
-            if let Some((companion, version)) = companion {
-                if let Some(expirations) = expirations {
-                    expirations.note_request(version, companion.ttl(), now);
-                }
-                store.remember(companion, version);
-            }
-            if let Some(feed) = &mut feed {
-                feed.record(entry, group);
+            if self.held.insert(entry.version) {
+                self.put(entry, group, companion.map(|(companion, _)| companion), now);
             }
         }
 
-        assert!(held.ranges() <= HELD_RANGES_MAX, "G2: a follower holds more ranges than it may");
+        assert!(self.held.ranges() <= HELD_RANGES_MAX, "G2: a follower holds more ranges than it may");
+    }
+
+    /// Puts an entry and its idempotency record into the store, and tells the listener.
+    fn put(&mut self, entry: Entry, group: Group, companion: Option<Companion>, now: Instant) {
+        let version = entry.version;
+        let effect = if self.store.apply(&entry) { Effect::Stored } else { Effect::Outdated };
+        match &mut self.listener {
+            Listener::Machine(machine) => machine.note(entry, group, effect, now),
+            Listener::Stage(feed) => feed.record(entry, group),
+            Listener::Nobody => {}
+        }
+
+        let Some(companion) = companion else { return };
+        match self.listener {
+            Listener::Machine(machine) => machine.remember(companion, version, now),
+            Listener::Stage(_) | Listener::Nobody => self.store.remember(companion, version),
+        };
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Complete, Follower};
 use crate::address::PeerUrl;
+use crate::machine::Beginning;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{AgeReport, Ages, Store, Version};
 use crate::wire::{
@@ -111,13 +112,13 @@ impl Follower {
             complete: self.complete.as_ref().map(saved),
             newest_snapshot: self.newest_snapshot,
             installed_snapshot: self.installed_snapshot,
-            ages: self.expirations.ages().report(now),
+            ages: self.machine.expirations.ages().report(now),
         }
     }
 
     /// The ages of the keys that expire; `None` if none does.
     pub(crate) fn ages(&self, now: Instant) -> Option<AgeReport> {
-        (!self.expirations.is_empty()).then(|| self.expirations.ages().report(now))
+        (!self.machine.expirations.is_empty()).then(|| self.machine.expirations.ages().report(now))
     }
 
     /// To be compared before and after a message.
@@ -209,7 +210,10 @@ impl Replay {
         let Replay { mut follower, incarnation, ages, .. } = self;
         (follower.incarnation, follower.is_replaying) = (incarnation, false);
         if let Some(complete) = &follower.complete {
-            follower.expirations.begin(&complete.store, Ages::of(&ages, now), now);
+            // No watch opens before a leader's snapshot, which brings its own feed.
+            let feed = follower.machine.watches.new_feed(0);
+            let ages = Ages::of(&ages, now);
+            follower.machine.begin(Beginning { store: complete.store.clone(), ages, feed, gap: None }, now);
         }
         follower
     }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Complete, Follower};
+use crate::machine::Beginning;
 use crate::machine::watch::Gap;
 use crate::replication::quorum::version_set::VersionSet;
-use crate::store::{Ages, Checksum, Feed, Key, Store};
+use crate::store::{Ages, Checksum, Feed, Key, Store, Version};
 use crate::wire::{
     Membership, Refusal, RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, Success,
 };
@@ -64,7 +65,7 @@ impl Follower {
                         entries: 0,
                         checksum: Checksum::default(),
                         last_key: None,
-                        feed: self.watches.new_feed(through),
+                        feed: self.machine.watches.new_feed(through),
                         is_addition: onto.is_some(),
                         is_former,
                     });
@@ -113,58 +114,7 @@ impl Follower {
                         number, self.newest_snapshot,
                         "Q6: an older snapshot than the newest is installed"
                     );
-                    let mut memberships = stage.memberships;
-                    // The snapshot may have begun before the last change of the quorum. The last membership is the one of
-                    // this epoch, and revisions of different epochs cannot be compared.
-                    if let (Some(own), Some(known)) = (memberships.last_mut(), &self.membership)
-                        && known.revision > own.revision
-                    {
-                        *own = std::mem::take(own).revised(known);
-                    }
-                    let mut forgotten_at_start = forgotten_through;
-                    let store = match self.complete.as_ref().filter(|_| stage.is_addition) {
-                        Some(complete) => {
-                            // It may have dropped tombstones that the leader still has, and these are not added.
-                            let both = forgotten_through.zip(complete.forgotten_at_start);
-                            forgotten_at_start = both.map(|(leaders, own)| leaders.max(own));
-                            let _whole = complete.store.begin_group();
-                            stage.store.snapshot_page(None, usize::MAX).iter().for_each(|entry| {
-                                complete.store.apply(entry);
-                            });
-                            complete.store.clone()
-                        }
-                        None => Arc::new(stage.store),
-                    };
-                    let history_id = self.history_id();
-                    // With an addition, all that it held is still there.
-                    let kept = self.complete.as_ref().filter(|_| stage.is_addition && !self.is_replaying);
-                    let gap = kept.zip(forgotten_at_start).map(|(kept, forgotten)| {
-                        let forgotten = forgotten.max(store.forgotten_through());
-                        Gap::new(&store, kept.held.through(), forgotten, stage.feed.floor())
-                    });
-                    let before = self.complete.replace(Complete {
-                        epoch: self.promised,
-                        memberships,
-                        held: stage.held,
-                        store,
-                        forgotten_at_start,
-                        is_former: stage.is_former,
-                        is_loaded: false,
-                        is_stale: false,
-                    });
-                    replaced = before.filter(|_| !stage.is_addition);
-                    self.keep_if_given_up(replaced.as_ref());
-                    if self.history_id() != history_id {
-                        self.watches.end_history();
-                    }
-                    // Without an id, it may be another history.
-                    let is_same_history = history_id.is_some() && self.history_id() == history_id;
-                    let gap = gap.filter(|_| is_same_history);
-                    self.watches.replace_after(gap, stage.feed);
-                    if let Some(complete) = &self.complete {
-                        // Its own ages may be of another history.
-                        self.expirations.begin(&complete.store, Ages::of(&ages, now), now);
-                    }
+                    replaced = self.install(stage, forgotten_through, Ages::of(&ages, now), now);
                     self.installed_snapshot = number;
                 }
             }
@@ -174,7 +124,75 @@ impl Follower {
             node_id: self.node_id.clone(),
             applied_through: self.applied_through(),
         };
-        Ok((reply, replaced.map(|complete| complete.store)))
+        Ok((reply, replaced))
+    }
+
+    /// Makes a staged snapshot the complete store. Returns the store that it replaces, unless it is an addition.
+    ///
+    /// The leader has dropped no tombstone above `forgotten_through`, if that is known.
+    fn install(
+        &mut self,
+        stage: StagedSnapshot,
+        mut forgotten_through: Option<Version>,
+        ages: Ages,
+        now: Instant,
+    ) -> Option<Arc<Store>> {
+        // The snapshot may have begun before the last change of the quorum. The last membership is the one of
+        // this epoch, and revisions of different epochs cannot be compared.
+        let mut memberships = stage.memberships;
+        if let (Some(own), Some(known)) = (memberships.last_mut(), &self.membership)
+            && known.revision > own.revision
+        {
+            *own = std::mem::take(own).revised(known);
+        }
+
+        let kept = self.complete.as_ref().filter(|_| stage.is_addition);
+        let kept_through = kept.map(|kept| kept.held.through());
+        let store = match kept {
+            Some(kept) => {
+                // It may have dropped tombstones that the leader still has, and these are not added.
+                let both = forgotten_through.zip(kept.forgotten_at_start);
+                forgotten_through = both.map(|(leaders, own)| leaders.max(own));
+
+                let _whole = kept.store.begin_group();
+                for entry in stage.store.snapshot_page(None, usize::MAX) {
+                    kept.store.apply(&entry);
+                }
+                kept.store.clone()
+            }
+            None => Arc::new(stage.store),
+        };
+
+        let old_history = self.history_id();
+        let before = self.complete.replace(Complete {
+            epoch: self.promised,
+            memberships,
+            held: stage.held,
+            store: store.clone(),
+            forgotten_at_start: forgotten_through,
+            is_former: stage.is_former,
+            is_loaded: false,
+            is_stale: false,
+        });
+        let replaced = if stage.is_addition { None } else { before };
+        self.keep_if_given_up(replaced.as_ref());
+
+        if !self.is_replaying {
+            let mut gap = None;
+            if self.history_id() != old_history {
+                self.machine.watches.end_history();
+            } else if let (Some(_), Some(kept_through), Some(forgotten)) =
+                (old_history, kept_through, forgotten_through)
+            {
+                // With an addition, all that it held is still there. Without an id, it may be another history.
+                let forgotten = forgotten.max(store.forgotten_through());
+                gap = Some(Gap::new(&store, kept_through, forgotten, stage.feed.floor()));
+            }
+
+            // The ages are the leader's, because its own may be of another history.
+            self.machine.begin(Beginning { store, ages, feed: stage.feed, gap }, now);
+        }
+        replaced.map(|complete| complete.store)
     }
 
     fn discarded<T>(&self, number: u64) -> Result<T, Refusal> {

@@ -181,7 +181,7 @@ fn end(pages: &[Vec<Entry>]) -> SnapshotPart {
 
 /// A follower that was just started.
 fn blank() -> Follower {
-    Follower::new("f".into(), ME, Watches::new(&Limits::default()), Expirations::default())
+    Follower::new("f".into(), ME, Machine::new(crate::mode::Mode::Quorum, &Limits::default(), 0))
 }
 
 /// A follower that has installed `entries` as snapshot 1 of epoch `number`.
@@ -324,11 +324,12 @@ fn a_group_that_is_not_whole_is_refused() {
     }
     let request = batch(&[(9, 10), (6, 7)], &[11, 9, 10, 6, 7]);
     assert_eq!(follower.replicate(request, Instant::now()).unwrap().applied_through, 7);
-    let feed = follower.watches.feed();
+    let feed = follower.machine.watches.feed();
     assert_eq!((feed.floor(), feed.position()), (5, 5));
     drop(feed);
-    follower.watches.advance(7);
-    let groups: Vec<_> = follower.watches.feed().above(5).unwrap().map(|change| change.group).collect();
+    follower.machine.watches.advance(7);
+    let groups: Vec<_> =
+        follower.machine.watches.feed().above(5).unwrap().map(|change| change.group).collect();
     assert_eq!(groups, [Group { first: 6, last: 7 }; 2]);
 }
 

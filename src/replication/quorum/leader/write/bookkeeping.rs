@@ -1,41 +1,16 @@
-//! What else changes when the leader stores an entry: deadlines, watches, the key history, idempotency records,
-//! tombstones and measurements. No quorum depends on any of it.
-
-use tokio::time::Instant;
+//! What else the leader does when it stores an entry: it drops tombstones, and times some writes. No quorum
+//! depends on either.
 
 use super::WriteOptions;
 use crate::address::PeerUrl;
-use crate::machine::key_history::Applying;
 use crate::mode::Mode;
 use crate::observe::NewRow;
 use crate::replication::quorum::backlog::BacklogEntry;
 use crate::replication::quorum::leader::{Core, Leader};
 use crate::replication::quorum::progress::Progress;
-use crate::store::{Companion, Entry, Group, Key, Version};
+use crate::store::Key;
 
 impl Leader {
-    /// Puts an entry into the store, and tells the leases, the key history, the expiry and the watches.
-    pub(super) fn apply(&self, core: &mut Core, entry: Entry, group: Group, now: Instant) {
-        self.note_leftovers(core, &entry);
-        let was_leased = self.store.tie_of(&entry.key).is_some();
-        let applying = Applying { group, was_leased, is_replayed: false };
-        let is_newest = self.key_history.apply(&self.store, &entry, applying);
-        assert!(is_newest, "Q9: version {} is below the one that its key has", entry.version);
-
-        self.expirations.note(&entry, now);
-        self.watches.feed().record(entry, group);
-    }
-
-    /// Stores the idempotency record of the write with this version, if it has one.
-    pub(super) fn remember_request(&self, companion: Option<Companion>, version: Version, now: Instant) {
-        let Some(companion) = companion else { return };
-
-        self.expirations.note_request(version, companion.ttl(), now);
-        self.key_history.note_request(&companion, version);
-        let is_new = self.store.remember(companion, version);
-        assert!(is_new, "R16: the request of version {version} is remembered already");
-    }
-
     /// Drops the tombstones that have left the backlog, and that W followers hold. A response that a key is
     /// missing depends on all of them.
     pub(super) fn drop_tombstones(&self, core: &Core) {

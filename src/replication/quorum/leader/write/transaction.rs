@@ -71,7 +71,7 @@ impl Leader {
             let retry = source.retry();
             self.check_serving(&core).map_err(|refused| WriteFailure::unseen(refused, retry.is_some()))?;
             if let Some(retry) = retry
-                && let Some(late_since) = self.expirations.late_since(retry, started)
+                && let Some(late_since) = self.machine.expirations.late_since(retry, started)
                 && self.store.may_have_forgotten(retry, late_since)
             {
                 return Err(WriteFailure::Undecided { message: OLDER_THAN_RECORDS.into() });
@@ -189,9 +189,9 @@ impl Leader {
         depends_on.extend(entries.iter().filter_map(|entry| self.overwritten_record(core, &entry.key)));
         let depends_on = self.missing_somewhere(core, &depends_on);
 
-        let deadlines = self.expirations.save(kept);
+        let deadlines = self.machine.expirations.save(kept);
         let stored = self.append(core, Admitted { entries, depends_on, companion }, options, now);
-        self.expirations.restore(deadlines);
+        self.machine.expirations.restore(deadlines);
         assert_eq!(stored.version, outcome.version, "Q9: a transaction has other versions than were decided");
         Ok(CarriedOut { outcome, quorum, kind: CarriedOutKind::Stored(stored) })
     }
@@ -204,7 +204,7 @@ impl Leader {
         let limits = &self.settings.limits;
         // An idempotency record takes a version, and so may the floor that makes room for it.
         let keys = (limits.max_tail as usize).saturating_sub(if intent.retry().is_some() { 2 } else { 0 });
-        let time_left = &|key: &str| self.expirations.left(key);
+        let time_left = &|key: &str| self.machine.expirations.left(key);
         let limits = GroupLimits { keys, time_left, ..group_limits(limits) };
         intent.resolve(draft, limits).map_err(WriteFailure::Invalid)
     }

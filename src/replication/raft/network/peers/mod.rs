@@ -24,7 +24,6 @@ use super::problems::Problems;
 use super::samples::EntryRows;
 use crate::address::PeerUrl;
 use crate::machine::hash_check::HashCheck;
-use crate::mode::Mode;
 use crate::replication::flow::window::RoundTrips;
 use crate::replication::raft::types::settings::Lookup;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
@@ -67,8 +66,8 @@ pub(crate) struct Peers {
     pub rpc_timeout: Duration,
     /// The versions of the other members.
     pub versions: Versions,
-    /// This node's part in the comparison of state hashes.
-    pub hash_check: HashCheck,
+    /// The machine's hash check, which says whether this node is quarantined.
+    pub hash_check: Arc<HashCheck>,
     transport: Arc<dyn Transport>,
     /// The cluster, once this node belongs to one.
     cluster_id: RwLock<Option<String>>,
@@ -163,6 +162,7 @@ impl Peers {
         rpc_timeout: Duration,
         lease: Duration,
         rows: EntryRows,
+        hash_check: Arc<HashCheck>,
     ) -> Peers {
         let OwnNode { storage_id, node_id, at, cluster_id, willing, new_cluster_id } = me;
         Peers {
@@ -185,7 +185,7 @@ impl Peers {
             vote_times: Mutex::default(),
             rpc_timeout,
             versions: transport.versions(),
-            hash_check: HashCheck::new(Mode::Raft),
+            hash_check,
             transport,
             cluster_id: RwLock::new(cluster_id),
             answered: RwLock::default(),

@@ -8,7 +8,7 @@ use crate::wire::PeerPath;
 
 impl Replica for MemberShared {
     fn hash_check(&self) -> &HashCheck {
-        &self.cluster.peers.hash_check
+        &self.machine.hash_check
     }
 
     fn held(&self) -> Option<Held> {

@@ -45,7 +45,7 @@ impl<'a> Proposer<'a> {
         // An overdue key must go before it is written with `keep_ttl`: a busy one has a new version before each
         // ordinary expiry.
         let expiry = |key: &Key| {
-            let if_version = Some(capacity.reader.expirations.overdue(key)?);
+            let if_version = Some(capacity.reader.machine.expirations.overdue(key)?);
             Some(Operation {
                 key: key.clone(),
                 change: Change::Delete { reason: DeleteReason::Expired },
@@ -92,7 +92,7 @@ impl Resolver {
         let verdict = dedup.judge(write.id, settled, |_| true);
 
         let (transaction, report) = {
-            let time_left = &|key: &str| capacity.reader.expirations.left(key);
+            let time_left = &|key: &str| capacity.reader.machine.expirations.left(key);
             let limits = group_limits(&admission.cluster.settings.limits);
             match intent.resolve(&admission.room.draft, GroupLimits { time_left, ..limits }) {
                 Ok(resolved) => resolved,
