@@ -6,6 +6,8 @@
 
 mod backups;
 mod error;
+mod load;
+mod probes;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use crate::address::{ClientUrl, PeerUrl};
 use crate::config::{BackupConfig, Config, Limits, MemberConfig, RoleConfig};
-use crate::http::{self, ApiSetup};
+use crate::http::{self, ApiSetup, Load};
 use crate::mode::Mode;
 use crate::net::{Listener, Resolver};
 use crate::observe::Observer;
@@ -81,7 +83,9 @@ impl Node {
                     listens_on_loopback: addr.ip().to_canonical().is_loopback(),
                 };
                 let raft = start_raft(&config, member, joining, &context, restore, &replication_tasks);
-                Replication::Raft(raft.await?)
+                let raft = raft.await?;
+                raft.start_contact_probe();
+                Replication::Raft(raft)
             }
             _ => Replication::Quorum(start_quorum(&config, &context, restore, &replication_tasks).await?),
         };
@@ -98,7 +102,16 @@ impl Node {
         connections.spawn_until_stopped("security files", security.clone().follow_files(loaded_now));
         connections
             .spawn_until_stopped("store warnings", replication.clone().log_store_warnings(config.memory));
-        replication.start_probes(config.observe.probe_reads, config.observe.probe_writes);
+
+        probes::start(&config, &replication, &context.observer, &replication_tasks);
+        let load = Load::default();
+        let generator = load::Generator {
+            load: load.clone(),
+            replication: replication.clone(),
+            observer: context.observer.clone(),
+        };
+        connections.spawn_until_stopped("load switch", generator.follow_switch(connections.clone()));
+
         let Config { node_id, limits, backup, allow_faults, mut allowed_hosts, cors_origins, .. } = config;
         let shutdown_timeout = limits.shutdown_timeout;
         let (service, of_relay) = (replication.clone(), replication.clone());
@@ -134,6 +147,7 @@ impl Node {
             allowed_hosts,
             cors_origins,
             observer: context.observer,
+            load,
             faults: allow_faults.then_some(context.faults),
             tasks: connections.clone(),
         });

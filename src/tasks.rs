@@ -10,7 +10,7 @@
 //! | `peer stream`, one each | an upgraded connection of another node, one message at a time |
 //! | `live events` | the status, sampled writes and log, while `/api/events` has readers |
 //! | `leader's status` | one request of a follower for its leader's verdict |
-//! | `load` | the writes of `/api/load` |
+//! | `load switch`, `load` | waits for `PUT /api/load`; the writes of one run |
 //! | `security files` | the files of TLS and tokens, four times a second |
 //! | `store warnings` | the size of the store, once a second |
 //! | `backups` | a view of the store, and the files in `BACKUP_DIR` |

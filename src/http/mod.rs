@@ -43,4 +43,4 @@ pub(crate) use middleware::floor::find_floor;
 pub(crate) use router::router;
 pub(crate) use server::serve;
 use state::Api;
-pub(crate) use state::ApiSetup;
+pub(crate) use state::{ApiSetup, Load};

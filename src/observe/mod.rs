@@ -1,5 +1,5 @@
 //! Measurements of the running program: latency recorders, the rows of sampled writes, what is predicted from them, and the
-//! target of repeated log events. No I/O and no clock.
+//! target of repeated log events. No I/O.
 //!
 //! ```text
 //!   leader ──▶ Observer { RowRecorder } ──▶ rows ──▶ predict ──▶ what every quorum costs and buys
@@ -9,6 +9,7 @@ mod buckets;
 pub(crate) mod fsyncs;
 mod histogram;
 pub mod predict;
+mod probe;
 mod recorder;
 pub mod rows;
 
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use buckets::{BucketCounts, DurationBuckets, SizeBuckets};
 pub use histogram::{LatencyRecorder, LatencySummary};
+pub(crate) use probe::AcknowledgedWrite;
 pub(crate) use recorder::{Ack, Acknowledgement, Delivery, NewRow, RowRecorder, Sampler, SentEntry};
 
 /// The target of log events that report a lasting condition again and again. The log writes equal ones once, and then

@@ -14,10 +14,10 @@ pub(crate) mod capacity;
 pub(crate) mod flow;
 pub mod history;
 pub(crate) mod intents;
-pub(crate) mod measure;
 pub mod outcome;
 pub mod quorum;
 pub mod raft;
+pub(crate) mod rows;
 pub mod status;
 
 use std::sync::Arc;
@@ -38,11 +38,11 @@ use crate::store::{Key, KeyChange, KeyState, LeaseId, PointInTimeView, Store, Ve
 use crate::wire::{Epoch, PeerMark, PeerPath, Refusal, Versions};
 use backup::Viewed;
 use history::{Applied, LogError, LogPage, LogRange};
-use measure::rows::{NotLeading, RecordedRows};
 use outcome::{
     Committed, Found, Guarantees, MemberError, MemberView, ReadError, ReadOptions, Reads, Request,
     WriteFailure,
 };
+use rows::{NotLeading, RecordedRows};
 pub(crate) use status::verdict::{Evidence, LeaderReport, RestartAdvice, Writes, WritesState};
 use status::{ClusterView, Role, Timing};
 
@@ -294,21 +294,9 @@ impl Replication {
         }
     }
 
-    /// Starts the probes: `reads_per_s` reads at followers and, in quorum mode, `writes_per_s` writes a second; 0: none. A raft
-    /// member also begins to probe its contact with a leader.
-    pub(crate) fn start_probes(&self, reads_per_s: u32, writes_per_s: u32) {
-        match self {
-            Replication::Quorum(quorum) => quorum.start_probes(reads_per_s, writes_per_s),
-            Replication::Raft(raft) => {
-                raft.start_probes(reads_per_s);
-                raft.start_contact_probe();
-            }
-        }
-    }
-
     /// The version of a key at the follower of this name, or any higher one up to which it has everything. `None` if it does not
     /// answer, or if this node does not lead.
-    async fn peek_at(&self, follower: Arc<str>, key: Key) -> Option<Version> {
+    pub(crate) async fn peek_at(&self, follower: Arc<str>, key: Key) -> Option<Version> {
         match self {
             Replication::Quorum(quorum) => quorum.peek_at(follower, key).await,
             Replication::Raft(raft) => raft.peek_at(follower, key).await,

@@ -5,6 +5,7 @@ pub(crate) mod counters;
 mod leader_view;
 pub(crate) mod listing;
 mod live;
+mod load;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -22,7 +23,6 @@ use super::turns::Turns;
 use crate::config::{Limits, MemoryConfig};
 use crate::observe::Observer;
 use crate::replication::backup::Backups;
-use crate::replication::measure::load::Load;
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::{Evidence, Replication, Writes, WritesState};
@@ -35,6 +35,7 @@ use leader_view::LeaderView;
 use listing::Listings;
 use live::Live;
 pub(super) use live::{Published, Restriction, STREAMS_MAX};
+pub(crate) use load::Load;
 
 /// Requests to `/api/nodes` that are relayed at a time. Each takes a second connection, which `MAX_CONNECTIONS` does not count.
 pub(super) const RELAYS_MAX: usize = 64;
@@ -71,6 +72,8 @@ pub(crate) struct ApiSetup {
     pub cors_origins: Vec<String>,
     /// The place where the node records its measurements.
     pub observer: Observer,
+    /// The switch of the generated load.
+    pub load: Load,
     /// The faults that are set by hand, if that is allowed.
     pub faults: Option<Faults>,
     /// Owns what runs for connections, and ends it with them.
@@ -83,7 +86,6 @@ pub(crate) struct Api {
     pub(super) traffic: Traffic,
     pub(super) live: Live,
     pub(super) leader_view: LeaderView,
-    pub(super) load: Load,
     /// One for each request that may still be relayed.
     pub(super) relays: Arc<Semaphore>,
     /// The long listings that are read.
@@ -114,7 +116,6 @@ impl Api {
             traffic: Traffic::new(paths),
             live: Live::new(),
             leader_view: LeaderView::default(),
-            load: Load::default(),
             relays: Arc::new(Semaphore::new(RELAYS_MAX)),
             listings: Listings::new(&setup.limits),
             bodies: BodyBudget::new(setup.memory.bodies_bytes(), &setup.limits, turns.clone()),

@@ -27,10 +27,10 @@ use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::{Lineage, Viewed};
 use crate::replication::capacity::MemoryUse;
 use crate::replication::history::{LogError, LogPage, LogRange};
-use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
     Committed, Found, Page, ReadError, ReadOptions, Request, Write, WriteFailure, Written,
 };
+use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::storage::StorageStatus;
@@ -90,17 +90,6 @@ impl Quorum {
         match &*self.0 {
             Side::Leader(shared) => shared.memory_use(),
             Side::Follower(node) => node.memory_use(),
-        }
-    }
-
-    /// Starts the probes, if this node leads: that many reads at followers, and writes, a second.
-    pub(crate) fn start_probes(&self, reads_per_s: u32, writes_per_s: u32) {
-        let Side::Leader(shared) = &*self.0 else { return };
-        if reads_per_s > 0 && shared.env.observer.is_on() {
-            shared.env.tasks.spawn_until_stopped("probe reads", shared.clone().probe_reads(reads_per_s));
-        }
-        if writes_per_s > 0 {
-            shared.env.tasks.spawn_until_stopped("probe writes", shared.clone().probe_writes(writes_per_s));
         }
     }
 

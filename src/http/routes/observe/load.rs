@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::http::Api;
+use crate::http::Load;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::json::object;
 use crate::http::codec::query::Query;
@@ -19,7 +20,6 @@ use crate::http::extract::{JsonBody, NoBody};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, ServiceErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::reason::Reason;
-use crate::replication::measure::load::WRITES_PER_S;
 use crate::replication::outcome::{MemberError, millis};
 use crate::replication::status::{ClusterView, Role};
 use crate::wire::RELAYED;
@@ -76,7 +76,7 @@ fn show(api: &Api) -> Response {
         status: SuccessStatus::Success,
         node_id: &api.node_id,
         running: state.ends_at.is_some(),
-        writes_per_s: WRITES_PER_S,
+        writes_per_s: Load::WRITES_PER_S,
         ends_in_ms: state.ends_at.map(|end| millis(end.saturating_duration_since(Instant::now()))),
         acknowledged: state.acknowledged,
         failed: state.failed,
@@ -98,7 +98,7 @@ pub(crate) async fn switch(
     let LoadRequest { running } = object(&body, api.bounds())?;
     let ClusterView { role, leader, .. } = api.replication.status();
     match (role, running) {
-        (Role::Leader, true) => api.load.start(&api.replication, &api.observer, &api.tasks),
+        (Role::Leader, true) => api.load.start(),
         (Role::Leader, false) => api.load.stop(),
         _ => return Err(MemberError::NotLeader { leader }.into()),
     }

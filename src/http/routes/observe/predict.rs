@@ -31,8 +31,8 @@ use crate::observe::predict::{
 use crate::observe::rows::encode_with_cycle;
 use crate::reason::Reason;
 use crate::replication::Replication;
-use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::quorum::DurabilityStatus;
+use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::security::Role;
 use crate::wire::RELAYED;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use crate::http::Api;
@@ -15,9 +16,14 @@ use crate::http::codec::query::Query;
 use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::extract::JsonBody;
 use crate::http::openapi::errors::{BodyErrors, GrowthErrors, LeaderErrors};
+use crate::input::QuorumSize;
+use crate::mode::Durability;
+use crate::observe::AcknowledgedWrite;
 use crate::observe::predict::expected_of_probe;
-use crate::replication::outcome::WriteFailure;
+use crate::replication::outcome::{Write, WriteFailure, Written};
 use crate::replication::status::Role;
+use crate::store::{Change, Key, PROBE_PREFIX, Value};
+use crate::timer::{ExactTimers, Timers};
 
 /// A write, and a read after it.
 #[derive(Deserialize, ToSchema)]
@@ -83,8 +89,9 @@ pub(crate) async fn probe(
         return Err(WriteFailure::NotLeader { leader: status.leader }.into());
     }
     api.other_node(&follower)?;
-    let probed = api.replication.probe(&api.observer, quorum, follower.clone().into(), after).await;
-    let (written, read) = probed?;
+
+    let (written, read) = write_and_read(&api, quorum, follower.as_str().into(), after).await?;
+
     let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
     let expected = read.as_ref().and_then(|read| {
         let mut rows = api.replication.rows().ok()?.rows;
@@ -104,4 +111,55 @@ pub(crate) async fn probe(
         node_id: &api.node_id,
     };
     Ok(serialized(&response, 0))
+}
+
+/// A read at a follower, with its times since the write before it had its quorum.
+struct ProbeRead {
+    sent_after: Duration,
+    seen_after: Duration,
+    is_stale: bool,
+}
+
+/// Writes a key of the probes, waits for `quorum` followers, and reads it at `follower` that long afterwards.
+/// The read is `None` if that follower does not respond.
+async fn write_and_read(
+    api: &Api,
+    quorum: Option<u64>,
+    follower: Arc<str>,
+    after: Duration,
+) -> Result<(Written, Option<ProbeRead>), WriteFailure> {
+    let arrived_at = Instant::now();
+    if let Some(asked) = quorum
+        && let Some(start) = api.replication.wait_for_start(|all| QuorumSize(asked).of(all))
+    {
+        start.await;
+    }
+
+    // After an fsync, the read would leave later than it was asked to: predictions count from the
+    // acknowledgement.
+    let key: Key = format!("{PROBE_PREFIX}{follower}").into();
+    let change = Change::put(Value::from_json_text("null"));
+    let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: true };
+    let written = api.replication.submit(write.into_request(Some(Durability::Memory))).await?.written;
+    let responded_at = Instant::now();
+
+    if !after.is_zero() {
+        ExactTimers.timer().sleep_until(responded_at + after).await;
+    }
+    let write = AcknowledgedWrite { version: written.version, arrived_at };
+    let read = api.replication.peek_at(follower.clone(), key);
+    let probe = api.observer.time_read(write, follower, after, read).await;
+
+    // Predictions count from the acknowledgement that completes the quorum, and a busy leader wakes this task
+    // much later.
+    let completed_us =
+        api.observer.recorder().row(written.version).and_then(|row| row.kth_ack_us(row.quorum));
+    let completed = completed_us.map_or(responded_at - arrived_at, Duration::from_micros);
+    let after_quorum = |us| Duration::from_micros(us).saturating_sub(completed);
+    let read = probe.map(|probe| ProbeRead {
+        sent_after: after_quorum(probe.sent_us),
+        seen_after: after_quorum(probe.seen_us),
+        is_stale: probe.stale,
+    });
+    Ok((written, read))
 }

@@ -11,10 +11,10 @@ use crate::reason::Unavailable;
 use crate::replication::history::{
     LOG_LINE_BYTES, LOG_PAGE_BYTES, LogError, LogLine, LogOp, LogPage, LogRange, OpOutcome, TermOrEpoch,
 };
-use crate::replication::measure::rows::RecordedRows;
 use crate::replication::outcome::millis;
 use crate::replication::quorum::backlog::Size;
 use crate::replication::quorum::progress::Progress;
+use crate::replication::rows::RecordedRows;
 use crate::replication::status::Timing;
 use crate::replication::status::{
     ClusterView, Condition, ModeStatus, NodeState, NodeView, RecoveryStatus, Role,

@@ -31,7 +31,7 @@ use super::network::message::{ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
 use super::read::{Proof, newest_of, peek};
 use super::types::settings::{Joining, Settings};
-use super::write::sampling::{peek_at, probe_reads, recorded_rows};
+use super::write::sampling::{peek_at, recorded_rows};
 use crate::config::MemoryConfig;
 use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::machine::key_history::HistoryView;
@@ -42,11 +42,11 @@ use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 use crate::replication::capacity::MemoryUse;
 use crate::replication::history::Applied;
-use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::outcome::{
     Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Write,
     WriteFailure, Written,
 };
+use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Role};
 use crate::storage::CommitStats;
@@ -379,14 +379,6 @@ impl Raft {
             bytes: folder_bytes(folder),
             needed: needed_bytes(folder, Mode::Raft, super::snapshot::FILE, store, log),
             disk: disk_space(folder),
-        }
-    }
-
-    /// Starts the probes: that many reads at followers a second while this member leads.
-    pub(crate) fn start_probes(&self, reads_per_s: u32) {
-        if reads_per_s > 0 && self.0.cluster.peers.rows.observer().is_on() {
-            let probing = probe_reads(self.0.cluster.clone(), reads_per_s);
-            self.0.tasks.spawn_until_stopped("probe reads", probing);
         }
     }
 

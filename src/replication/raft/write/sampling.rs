@@ -7,15 +7,13 @@ use tokio::time::Instant;
 use super::batch::Pending;
 use crate::mode::Mode;
 use crate::observe::NewRow;
-use crate::replication::measure::prober::probe;
-use crate::replication::measure::rows::{NotLeading, RecordedRows};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::message::RaftPeekReply;
 use crate::replication::raft::network::samples::RowFollower;
 use crate::replication::raft::types::Outcome;
+use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::{NodeState, Role};
 use crate::store::{Action, Key, Operation, Version};
-use crate::timer::{ExactTimers, Timers};
 use crate::wire::{PeekRequest, PeerPath};
 
 impl Cluster {
@@ -89,13 +87,6 @@ pub(crate) fn recorded_rows(cluster: &Cluster) -> Result<RecordedRows, NotLeadin
         write_quorum: cluster.quorum(None).map_or(0, |quorum| quorum.followers),
         followers: followers.len(),
     })
-}
-
-/// Reads followers `reads_per_s` times a second while this member leads. On the others no write is answered that has a row.
-pub(crate) async fn probe_reads(cluster: Arc<Cluster>, reads_per_s: u32) {
-    let observer = cluster.peers.rows.observer().clone();
-    let (timer, seed) = (ExactTimers.timer(), cluster.peers.storage_id);
-    probe(observer, timer, reads_per_s, seed, |follower, key| peek_at(&cluster, follower, key)).await;
 }
 
 /// Up to which version the member of this name has applied everything.
