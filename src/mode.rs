@@ -70,3 +70,10 @@ impl fmt::Display for Durability {
         f.pad(self.as_str())
     }
 }
+
+/// The followers whose data a starting leader needs in quorum mode: F − W + 1, which meet the holders of every
+/// write. At W = F it is a majority: with a single one, the commit quorum would be all, and a dead follower could
+/// never be replaced.
+pub(crate) fn recovery_quorum(followers: usize, write_quorum: usize) -> usize {
+    if write_quorum < followers { followers - write_quorum + 1 } else { followers / 2 + 1 }
+}

@@ -100,8 +100,8 @@ impl Node {
             loaded
         };
         connections.spawn_until_stopped("security files", security.clone().follow_files(loaded_now));
-        connections
-            .spawn_until_stopped("store warnings", replication.clone().log_store_warnings(config.memory));
+        let machine = replication.machine().clone();
+        connections.spawn_until_stopped("store warnings", machine.clone().log_store_warnings(config.memory));
 
         probes::start(&config, &replication, &context.observer, &replication_tasks);
         let load = Load::default();
@@ -143,6 +143,7 @@ impl Node {
             peer_stream: config.peer_stream,
             consul_api: config.consul_api,
             replication,
+            machine,
             backups,
             allowed_hosts,
             cors_origins,

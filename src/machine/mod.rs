@@ -22,6 +22,7 @@
 pub(crate) mod expiry;
 pub(crate) mod hash_check;
 pub mod key_history;
+mod memory;
 pub mod watch;
 
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use crate::store::{Ages, Companion, Entry, Feed, Group, LeaseId, Replacement, St
 use expiry::Expirations;
 use hash_check::HashCheck;
 use key_history::KeyHistory;
+pub(crate) use memory::MemoryUse;
 use watch::{Gap, Watches};
 
 /// A node's store, and all that follows from its entries. Cheap to clone.

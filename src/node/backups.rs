@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep};
 use crate::config::BackupConfig;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
-use crate::replication::backup::freshness::confirm_fresh;
 use crate::replication::backup::{Backup, Backups, LastBackup, Lineage};
 use crate::replication::status::{ModeStatus, Role};
 use crate::store::Version;
@@ -85,7 +84,7 @@ pub(super) async fn run(
             due = Some(Instant::now() + (config.backup_every - age));
             continue;
         }
-        let stale = confirm_fresh(&replication, CONFIRM_TIMEOUT).await.err().map(|stale| stale.message);
+        let stale = replication.confirm_fresh(CONFIRM_TIMEOUT).await.err().map(|stale| stale.message);
         let is_confirmed = stale.is_none();
         match save_fresh(&folder, &room, &replication, &backups, &node_id, newest.as_ref(), stale).await {
             Ok(saved) => {

@@ -8,8 +8,6 @@
 //! again and again (`REST_MAX`) while the node has other work. The pause gets shorter as more values are preserved for it, because a backup that is too
 //! slow is cut off.
 
-pub(crate) mod freshness;
-
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

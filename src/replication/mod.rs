@@ -28,6 +28,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::input::QuorumSize;
+use crate::machine::Machine;
 use crate::machine::hash_check::HashCheck;
 use crate::machine::key_history::HistoryView;
 use crate::machine::watch::WatchPlace;
@@ -119,6 +120,15 @@ impl Replication {
         }
     }
 
+    /// Waits until this node's store has these guarantees. It only advances, so they hold for later reads too.
+    async fn confirm(&self, guarantees: Guarantees) -> Result<(), ReadError> {
+        // No key is empty.
+        match self.read("", guarantees).await {
+            Ok(_) | Err(ReadError::KeyNotFound) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Waits briefly until this node shows the writes that it has acknowledged, in that part of the store.
     pub(crate) async fn apply_own_writes(&self, reads: Reads<'_>) {
         if let Replication::Raft(raft) = self
@@ -179,11 +189,7 @@ impl Replication {
             _ => (options, None),
         };
         if before != ReadOptions::default() {
-            // The store only advances, so whatever holds for a read holds for a later listing. No key is empty.
-            match self.read("", Guarantees { options: before, trusts_lease }).await {
-                Ok(_) | Err(ReadError::KeyNotFound) => {}
-                Err(error) => return Err(error.into()),
-            }
+            self.confirm(Guarantees { options: before, trusts_lease }).await?;
         }
         if !options.is_linearizable {
             self.apply_own_writes(reads).await;
@@ -240,14 +246,11 @@ impl Replication {
                 Ok(()) | Err(ReadError::NotEnoughAcks { .. }) => quorum.key_history(),
                 Err(error) => Err(error),
             },
-            // No key is empty.
-            Replication::Raft(raft) => match self.read("", self.linearizable()).await {
-                Ok(_) | Err(ReadError::KeyNotFound) => {
-                    raft.wait_for_ages().await;
-                    Ok(raft.key_history())
-                }
-                Err(error) => Err(error),
-            },
+            Replication::Raft(raft) => {
+                self.confirm(self.linearizable().into()).await?;
+                raft.wait_for_ages().await;
+                Ok(raft.key_history())
+            }
         }
     }
 
@@ -260,6 +263,22 @@ impl Replication {
         let conflict = self.versions().conflict();
         let divergence = self.hash_check().warning(status.role == Role::Leader);
         conflict.into_iter().chain(divergence).fold(status, ClusterView::degraded_above_all)
+    }
+
+    /// The machine that this node's entries feed.
+    pub(crate) fn machine(&self) -> &Machine {
+        match self {
+            Replication::Quorum(quorum) => quorum.machine(),
+            Replication::Raft(raft) => raft.machine(),
+        }
+    }
+
+    /// The bytes of a quorum-mode leader's backlog, or of the cache of a raft member's log.
+    pub(crate) fn log_bytes(&self) -> usize {
+        match self {
+            Replication::Quorum(quorum) => quorum.log_bytes(),
+            Replication::Raft(raft) => raft.log_bytes(),
+        }
     }
 
     /// This node's part in the comparison of state hashes.
@@ -437,6 +456,21 @@ impl Replication {
             Replication::Quorum(quorum) => quorum.catch_up(deadline).await,
             Replication::Raft(raft) => raft.catch_up(deadline).await,
         }
+    }
+
+    /// Waits until this node has every write that was acknowledged before the call, and a quorum has confirmed
+    /// that. A node that is cut off cannot tell from its own state.
+    pub(crate) async fn confirm_fresh(&self, timeout: Duration) -> Result<(), Unavailable> {
+        let confirmed = match self {
+            // It has all writes unless it was replaced.
+            Replication::Quorum(_) if self.role() == Role::Leader => {
+                self.confirm(self.linearizable().into()).await.map_err(|error| error.to_string())
+            }
+            _ => self.catch_up(Instant::now() + timeout).await.map_err(|cause| cause.message),
+        };
+        confirmed.map_err(|cause| {
+            Unavailable::new(Reason::NotCaughtUp, format!("this node's data may be stale ({cause})"))
+        })
     }
 
     /// The mark with which this node signs its answers to other nodes.

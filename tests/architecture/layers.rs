@@ -90,6 +90,24 @@ fn check_layers(source: &Source) -> Vec<String> {
     wrong.map(|target| format!("{} (layer {}) imports {target}", source.module, own.layer)).collect()
 }
 
+/// What the modes share knows no mode, and nothing below `Replication` knows that.
+fn check_below_dispatcher(source: &Source) -> Vec<String> {
+    if source.module == "replication" || !is_within(&source.module, "replication") {
+        return Vec::new();
+    }
+
+    let own = component_of(&source.module);
+    let is_other_mode = |path: &str| {
+        component_of(path)
+            .is_some_and(|target| target.path.starts_with("replication::") && Some(target) != own)
+    };
+    let wrong = source
+        .production
+        .imports()
+        .filter(|path| is_within(path, "replication::Replication") || is_other_mode(path));
+    wrong.map(|path| format!("{} imports {path}", source.module)).collect()
+}
+
 fn check_homes(source: &Source) -> Vec<String> {
     HOMES
         .iter()
@@ -171,6 +189,24 @@ fn imports_go_down_the_layers() {
         ("main", "use quorate::cli::Cli;"),
     ] {
         assert!(check_layers(&Source::parse(module, text)).is_empty(), "{module}: {text}");
+    }
+}
+
+#[test]
+fn nothing_below_the_dispatcher_imports_it_or_a_mode() {
+    // A test of a mode may run it through the dispatcher.
+    check_all(
+        |source| if source.module.contains("::tests") { Vec::new() } else { check_below_dispatcher(source) },
+    );
+
+    for (module, text, wrong) in [
+        ("replication::capacity", "use super::Replication;", 1),
+        ("replication::status::verdict", "use crate::replication::quorum::recovery::decide;", 1),
+        ("replication::raft::read", "fn f() { crate::replication::Replication::read(); }", 1),
+        ("replication::raft::read", "use super::Raft; use crate::replication::outcome::Found;", 0),
+        ("replication", "use self::quorum::Leader;", 0),
+    ] {
+        assert_eq!(check_below_dispatcher(&Source::parse(module, text)).len(), wrong, "{module}: {text}");
     }
 }
 

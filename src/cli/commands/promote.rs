@@ -15,7 +15,7 @@ use crate::cli::process::child::own_program;
 use crate::cli::remote::Target;
 use crate::cli::{CliError, print};
 use crate::config::{env_value, variables};
-use crate::replication::quorum::recovery::recovery_quorum;
+use crate::mode::recovery_quorum;
 use crate::wire::{Epoch, HttpClient, PeerUrl};
 
 /// The time that the old leader and the other followers have to respond.

@@ -21,6 +21,7 @@ use super::codec::error::ApiError;
 use super::codec::{body, json};
 use super::turns::Turns;
 use crate::config::{Limits, MemoryConfig};
+use crate::machine::Machine;
 use crate::observe::Observer;
 use crate::replication::backup::Backups;
 use crate::replication::quorum::DurabilityStatus;
@@ -64,6 +65,8 @@ pub(crate) struct ApiSetup {
     pub consul_api: bool,
     /// The mode that carries out the requests.
     pub replication: Replication,
+    /// Serves all that needs no confirmation by other nodes.
+    pub machine: Machine,
     /// The places of backups.
     pub backups: Backups,
     /// Names under which browsers may open this node.
@@ -134,7 +137,7 @@ impl Api {
 
     fn status_with(&self, files: Option<&SecurityStatus>) -> ClusterView {
         let status = self
-            .replication
+            .machine
             .store_warning(&self.memory)
             .into_iter()
             .fold(self.replication.status(), ClusterView::degraded);
@@ -165,7 +168,7 @@ impl Api {
     pub(super) fn writes(&self, status: &ClusterView) -> Writes {
         let mut writes = status.without_replicas().writes(Evidence {
             rejection: self.replication.takes_writes().err(),
-            store_free_bytes: self.replication.scarce_store_bytes(&self.memory),
+            store_free_bytes: self.machine.scarce_store_bytes(&self.memory),
             write_bytes_max: self.limits.max_body_bytes,
             has_faults: self.faults.as_ref().is_some_and(Faults::has_any),
             listens_on_loopback: self.addr.ip().to_canonical().is_loopback(),

@@ -17,6 +17,7 @@ use super::follower::FollowerNode;
 use super::leader::Leader;
 use super::{DiskSettings, DurabilityStatus, Environment, LeaderSettings, PossibleLoss, start};
 use crate::config::{Limits, MemoryConfig};
+use crate::machine::Machine;
 use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::machine::key_history::HistoryView;
 use crate::machine::watch::WatchPlace;
@@ -25,7 +26,6 @@ use crate::observe::Acknowledgement;
 use crate::observe::fsyncs::TimedWrite;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::{Lineage, Viewed};
-use crate::replication::capacity::MemoryUse;
 use crate::replication::history::{LogError, LogPage, LogRange};
 use crate::replication::outcome::{
     Committed, Found, Page, ReadError, ReadOptions, Request, Write, WriteFailure, Written,
@@ -85,11 +85,19 @@ impl Quorum {
         quorum
     }
 
-    /// What fills this node's memory.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
+    /// The machine that this node's entries feed.
+    pub(crate) fn machine(&self) -> &Machine {
         match &*self.0 {
-            Side::Leader(shared) => shared.memory_use(),
-            Side::Follower(node) => node.memory_use(),
+            Side::Leader(shared) => &shared.machine,
+            Side::Follower(node) => &node.machine,
+        }
+    }
+
+    /// The bytes of a leader's backlog.
+    pub(crate) fn log_bytes(&self) -> usize {
+        match &*self.0 {
+            Side::Leader(shared) => shared.core.lock().backlog.bytes(),
+            Side::Follower(_) => 0,
         }
     }
 

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::mode::recovery_quorum;
 use crate::reason::{Reason, Unavailable};
-use crate::replication::quorum::recovery::recovery_quorum;
 use crate::replication::status::advice::remove_members;
 use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Obstacle, Role};
 

@@ -24,7 +24,6 @@ use crate::http::openapi::errors::TokenErrors;
 use crate::http::turns::Work;
 use crate::replication::Replication;
 use crate::replication::backup::Backup;
-use crate::replication::backup::freshness::confirm_fresh;
 use crate::replication::outcome::Reads;
 use crate::tasks::spawn_background_thread;
 
@@ -53,7 +52,7 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
     Work::Slotted.begin();
     api.replication.apply_own_writes(Reads::All).await;
     if is_fresh {
-        confirm_fresh(&api.replication, api.limits.read_timeout).await?;
+        api.replication.confirm_fresh(api.limits.read_timeout).await?;
     }
     let preserved_bytes_max = api.backups.limits().preserved_bytes_max();
     let salvaged = match &api.replication {

@@ -510,7 +510,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
         settings.add_client_urls(|url| api.client_url(url));
     }
     answer.backup = BackupResponse::new(api.backups.folder_state());
-    let bytes = api.replication.memory_use().store.data;
+    let bytes = api.machine.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
     answer.state_hash = Some(api.replication.hash_check().findings().into());
     answer.security = files.map(Into::into);

@@ -25,7 +25,6 @@ use crate::machine::hash_check::Held;
 use crate::machine::watch::WatchPlace;
 use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
-use crate::replication::capacity::MemoryUse;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, check_read_quorum, millis};
 use crate::replication::quorum::DurabilityStatus;
@@ -216,13 +215,6 @@ impl FollowerNode {
         // Another thread may have stored the version that was read, and not recorded its deadline yet.
         let _between_messages = self.core.lock();
         self.machine.expirations.left(key)
-    }
-
-    /// What fills this node's memory.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let store = self.complete_store().map(|(store, _)| store.footprint()).unwrap_or_default();
-        let watch_history = self.machine.watches.feed().bytes();
-        MemoryUse { store, watch_history, watches: self.machine.watches.count(), ..MemoryUse::default() }
     }
 
     /// Takes a place for a watch.

@@ -1,25 +1,11 @@
 //! The leader's limits on memory. It stores a write under the lock under which it checks them, so writes in flight count.
 
 use super::Leader;
-use crate::replication::capacity::{MemoryUse, check_growth};
+use crate::replication::capacity::check_growth;
 use crate::replication::outcome::WriteFailure;
 use crate::store::{Entry, Version, data_bytes, growth};
 
 impl Leader {
-    /// What fills the leader's memory.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let log = self.core.lock().backlog.bytes();
-        let watch_history = self.machine.watches.feed().bytes();
-        let key_history = self.machine.key_history.usage();
-        MemoryUse {
-            store: self.store.footprint(),
-            watch_history,
-            key_history,
-            watches: self.machine.watches.count(),
-            log,
-        }
-    }
-
     /// Rejects entries that would grow the store beyond `MAX_STORE_BYTES`.
     pub(super) fn check_capacity(&self, entries: &[Entry]) -> Result<(), WriteFailure> {
         let used = self.store.footprint().data;

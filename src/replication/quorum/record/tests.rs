@@ -6,8 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::address::PeerUrl;
+use crate::mode::recovery_quorum;
 use crate::replication::quorum::recovery::decide::Adoption;
-use crate::replication::quorum::recovery::recovery_quorum;
 use crate::replication::quorum::recovery::tests::{PromiseResponse, decide_all};
 use crate::wire::{CompleteState, Incarnation};
 

@@ -18,14 +18,9 @@ use std::ops::RangeInclusive;
 
 use super::claim::{Answers, distinct};
 use crate::address::PeerUrl;
+use crate::mode::recovery_quorum;
 use crate::store::Version;
 use crate::wire::{CompleteState, Epoch, HeldState, Incarnation, Member, Membership, Roster};
-
-/// F − W + 1, which meet the holders of every write. At W = F a majority: with a single one, the commit quorum would be all, and a dead
-/// follower could never be replaced.
-pub(crate) fn recovery_quorum(followers: usize, write_quorum: usize) -> usize {
-    if write_quorum < followers { followers - write_quorum + 1 } else { followers / 2 + 1 }
-}
 
 impl Membership {
     /// Each W that a start may go by, because followers record a change at different times.

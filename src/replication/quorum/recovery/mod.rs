@@ -22,6 +22,5 @@ pub(super) use claim::{Answers, PromiseResponse, Wait};
 pub(super) use cluster::Cluster;
 pub(super) use lineage::is_overlooked;
 pub(super) use members::Predecessors;
-pub(crate) use members::recovery_quorum;
 pub(super) use mismatch::{Mismatch, explain};
 pub(super) use plan::{Plan, QuorumRequirement};

@@ -33,6 +33,7 @@ use super::read::{Proof, newest_of, peek};
 use super::types::settings::{Joining, Settings};
 use super::write::sampling::{peek_at, recorded_rows};
 use crate::config::MemoryConfig;
+use crate::machine::Machine;
 use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
 use crate::machine::key_history::HistoryView;
 use crate::machine::watch::WatchPlace;
@@ -40,7 +41,6 @@ use crate::mode::Mode;
 use crate::observe::Acknowledgement;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
-use crate::replication::capacity::MemoryUse;
 use crate::replication::history::Applied;
 use crate::replication::outcome::{
     Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Write,
@@ -80,18 +80,14 @@ impl Raft {
         self.0.hash_check()
     }
 
-    /// What fills this member's memory.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
-        let store = self.0.reader.store().footprint();
-        let watch_history = self.0.machine.watches.feed().bytes();
-        let key_history = self.0.machine.key_history.usage();
-        MemoryUse {
-            store,
-            watch_history,
-            key_history,
-            watches: self.0.machine.watches.count(),
-            log: self.0.log.cache_bytes(),
-        }
+    /// The machine that this member's entries feed.
+    pub(crate) fn machine(&self) -> &Machine {
+        &self.0.machine
+    }
+
+    /// The bytes of the log's cache.
+    pub(crate) fn log_bytes(&self) -> usize {
+        self.0.log.cache_bytes()
     }
 
     /// The wait for a node that is about to found its cluster.

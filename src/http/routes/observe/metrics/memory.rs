@@ -2,10 +2,11 @@
 
 use super::{Family, MetricValue};
 use crate::http::Api;
-use crate::replication::capacity::MemoryUse;
+use crate::machine::MemoryUse;
 
 pub(super) fn families(api: &Api) -> Vec<Family> {
-    let MemoryUse { store, watch_history, key_history, watches, log } = api.replication.memory_use();
+    let MemoryUse { store, watch_history, key_history, watches } = api.machine.memory_use();
+    let log = api.replication.log_bytes();
     let parts = [
         ("data", store.data),
         ("tombstones", store.tombstones),
