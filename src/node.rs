@@ -23,7 +23,9 @@ use crate::observe::Observer;
 use crate::reason::Unavailable;
 use crate::replication::Replication;
 use crate::replication::backup::{BackupLimits, Backups, Restore};
-use crate::replication::quorum::{DiskSettings, Environment, LeaderFile, LeaderSettings, Quorum};
+use crate::replication::quorum::{
+    DiskSettings, Environment, FollowerNode, Leader, LeaderFile, LeaderSettings,
+};
 use crate::replication::raft::{self, Raft};
 use crate::security::{Loaded, Security};
 use crate::tasks::Tasks;
@@ -87,7 +89,7 @@ impl Node {
                 raft.start_contact_probe();
                 Replication::Raft(raft)
             }
-            _ => Replication::Quorum(start_quorum(&config, &context, restore, &replication_tasks).await?),
+            _ => start_quorum(&config, &context, restore, &replication_tasks).await?,
         };
         let (store, tasks, time_limit) =
             (replication.clone(), connections.clone(), config.limits.read_timeout);
@@ -133,6 +135,7 @@ impl Node {
         allowed_hosts.extend(config.advertise_client.map(|url| url.host().to_owned()));
         let router = http::router(ApiSetup {
             node_id,
+            cluster_name: config.cluster_name,
             addr,
             advertise: context.advertise,
             client_urls: context.client_urls,
@@ -177,7 +180,9 @@ impl Node {
     /// Stops: gives up its leadership, takes no new requests, lets open ones finish within `SHUTDOWN_TIMEOUT`, ends every
     /// task.
     pub async fn stop(self) {
-        self.service.step_down().await;
+        if let Replication::Raft(raft) = &self.service {
+            raft.step_down().await;
+        }
         self.connections.cancel();
         if !self.connections.join(self.shutdown_timeout).await {
             tracing::warn!("requests were still open after SHUTDOWN_TIMEOUT and were cut off");
@@ -309,7 +314,7 @@ async fn start_quorum(
     context: &NodeContext,
     restore: Option<Restore>,
     tasks: &Tasks,
-) -> Result<Quorum, StartFailure> {
+) -> Result<Replication, StartFailure> {
     let env = Environment {
         node_id: config.node_id.clone(),
         advertise: context.advertise.clone(),
@@ -330,14 +335,20 @@ async fn start_quorum(
             let open = |directory| LeaderFile::open(directory).map_err(|error| unusable(directory, error));
             let file = directory.as_deref().map(open).transpose()?;
             let settings = LeaderSettings { leader: leader.clone(), limits, restore, file };
-            Ok(Quorum::start_leader(settings, config.durability, config.memory, cluster_name, env))
+            Ok(Replication::Leader(Leader::start(
+                settings,
+                config.durability,
+                config.memory,
+                cluster_name,
+                env,
+            )))
         }
-        (_, None) => Ok(Quorum::start_follower(limits, cluster_name, env)),
+        (_, None) => Ok(Replication::Follower(FollowerNode::start(limits, cluster_name, env))),
         (_, Some(directory)) => {
             let disk =
                 DiskSettings::new(directory.clone(), config.checkpoint_every_bytes, raft::Disk::Threads);
-            let follower = Quorum::open_follower(limits, disk, cluster_name, env).await;
-            follower.map_err(|error| unusable(directory, error))
+            let follower = FollowerNode::start_with_disk(limits, disk, cluster_name, env).await;
+            follower.map(Replication::Follower).map_err(|error| unusable(directory, error))
         }
     }
 }

@@ -12,7 +12,8 @@ use libfuzzer_sys::fuzz_target;
 use quorate::address::PeerUrl;
 use quorate::config::Limits;
 use quorate::observe::Observer;
-use quorate::replication::quorum::{Environment, Quorum};
+use quorate::replication::Replication;
+use quorate::replication::quorum::{Environment, FollowerNode};
 use quorate::tasks::Tasks;
 use quorate::timer::TokioTimers;
 use quorate::wire::{Faults, Payload, PeerError, PeerPath, PeerResponse, Transport};
@@ -47,7 +48,7 @@ fuzz_target!(|bytes: &[u8]| {
             observer: Observer::default(),
             faults: Faults::default(),
         };
-        let follower = Quorum::start_follower(Limits::default(), None, env);
+        let follower = Replication::Follower(FollowerNode::start(Limits::default(), None, env));
         for message in bytes.split(|byte| *byte == b'\n') {
             let Some((route, body)) = message.split_first() else { continue };
             let path = PeerPath::ALL[usize::from(*route) % PeerPath::ALL.len()];

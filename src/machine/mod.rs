@@ -33,7 +33,9 @@ use tokio::time::Instant;
 
 use crate::config::Limits;
 use crate::mode::Mode;
-use crate::store::{Ages, Companion, Entry, Feed, Group, LeaseId, Replacement, Store, Version, Versioned};
+use crate::store::{
+    Ages, Companion, Entry, Feed, Group, KeyChange, KeyState, LeaseId, Replacement, Store, Version, Versioned,
+};
 use expiry::Expirations;
 use hash_check::HashCheck;
 use key_history::KeyHistory;
@@ -136,13 +138,22 @@ impl Machine {
     }
 
     /// The store, whether this node may serve it or not. A snapshot replaces it, so ask again for each read.
-    pub(crate) fn store(&self) -> Arc<Store> {
+    pub fn store(&self) -> Arc<Store> {
         self.store.read().clone()
     }
 
     /// The time that a key has left on this node, if it expires.
     pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
         self.expirations.left(key)
+    }
+
+    /// The age that a change has at least, if it was replayed and so has no time, and has replaced a key with a TTL.
+    pub(crate) fn min_age(&self, change: &KeyChange) -> Option<Duration> {
+        let had_ttl = matches!(change.before, KeyState::Stored { ttl: Some(_), .. });
+        if !had_ttl || change.applied_unix_ms != 0 {
+            return None;
+        }
+        self.expirations.min_age(change.version)
     }
 
     /// The lease of a key that was just read at this version, unless it has changed since.

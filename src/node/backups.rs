@@ -160,8 +160,8 @@ async fn classify(
 
 /// `None` until the node has the cluster's data.
 async fn lineage(replication: &Replication, started_at: Version) -> Option<Lineage> {
-    if let Replication::Quorum(quorum) = replication {
-        return quorum.lineage();
+    if let Replication::Leader(leader) = replication {
+        return leader.lineage();
     }
     replication.ready().ok()?;
     replication.catch_up(Instant::now() + RETRY_AFTER).await.ok()?;
@@ -230,7 +230,7 @@ async fn save_fresh(
         return save(folder, room, replication, backups, node_id, newest).await;
     };
     // Without its followers, a leader in quorum mode may have the last copy of its writes.
-    if matches!(replication, Replication::Quorum(_))
+    if !replication.is_raft()
         && newest.is_none_or(|newest| newest.head.version < replication.version())
         && let Some(Saved { path, version, .. }) =
             save(folder, room, replication, backups, node_id, newest).await?

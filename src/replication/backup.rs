@@ -24,6 +24,7 @@ use crate::reason::{Reason, Unavailable};
 use crate::store::backup::{self, BackupContents, BackupError, BackupHead, Stream, StreamError, Summary};
 use crate::store::{PointInTimeView, Version};
 use crate::timer::unix_ms;
+use crate::wire::Epoch;
 
 /// The time for which a reader may request nothing before another backup may take its place.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
@@ -139,6 +140,13 @@ pub(crate) struct Viewed {
     pub cluster_id: Option<String>,
     /// Quorum mode: the epoch of what is held.
     pub epoch: Option<String>,
+}
+
+impl Viewed {
+    /// A view of a store in quorum mode.
+    pub(super) fn of_epoch(view: Arc<PointInTimeView>, epoch: Epoch) -> Viewed {
+        Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }
+    }
 }
 
 /// A backup that is being read. Its view ends when it is dropped.

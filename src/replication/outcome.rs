@@ -8,7 +8,7 @@ use crate::mode::Durability;
 use crate::reason::Unavailable;
 use crate::store::consul::{Op, Report};
 use crate::store::{
-    Action, Change, Entry, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
+    Action, Change, Key, Operation, TransactionError, TransactionOutcome, Value, Version, Versioned,
 };
 
 /// A write or delete, as a client asked for it.
@@ -221,7 +221,7 @@ pub struct ReadOptions {
 
 /// [`ReadOptions`], and what a linearizable read may rely on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Guarantees {
+pub struct Guarantees {
     /// What the read asks for.
     pub options: ReadOptions,
     /// `consistency=lease`.
@@ -290,13 +290,6 @@ impl Found {
         let expires = change.ttl().is_some();
         change.into_value().map(|value| Found { version, value, expires })
     }
-}
-
-/// One page of a node's live entries, in key order.
-#[derive(Clone, Debug)]
-pub struct Page {
-    /// Live entries only.
-    pub entries: Vec<Entry>,
 }
 
 /// A member of a raft cluster, as a node knows it.

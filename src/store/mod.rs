@@ -140,7 +140,7 @@ struct Index {
 ///
 /// One writer at a time is assumed (the leader's lock, the follower's lock); readers share the lock of the index.
 #[derive(Default)]
-pub(crate) struct Store {
+pub struct Store {
     index: RwLock<Index>,
     tombstone_count: AtomicUsize,
     /// The number of keys that are tied to leases, so that a write looks for no tie while there is none.
@@ -156,7 +156,7 @@ pub(crate) struct Store {
     /// Held to write while a group is applied, and to read for a page. Taken before the locks of views.
     group_turn: RwLock<()>,
     /// For comparisons with its values.
-    pub skips: Skips,
+    pub(crate) skips: Skips,
 }
 
 /// While this lives, a group is being applied.

@@ -43,7 +43,7 @@ impl Listed for Versioned {
 
 impl Store {
     /// Up to `limit` live entries whose key starts with `prefix` and comes after `after`, in key order.
-    pub(crate) fn page(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<Entry> {
+    pub fn page(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<Entry> {
         let _whole = self.between_groups();
         self.scan(Scope::now(prefix, Scanned::Live), after, limit, usize::MAX, &mut RequestCursor::default())
     }

@@ -20,6 +20,7 @@ mod json_text;
 mod key_history;
 mod linearizability;
 mod network;
+mod node;
 #[path = "../operator.rs"]
 mod operator;
 mod partition;

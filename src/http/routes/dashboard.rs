@@ -120,7 +120,7 @@ pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
 
     let page = PAGE.replacen(EXPLANATION, &verdict, 1).replacen(ADVICE, &advice, 1);
     let mut page = page.replacen(NODES, &nodes(&status).into_string(), 1);
-    if let Some(name) = api.replication.cluster_name() {
+    if let Some(name) = api.cluster_name.as_deref() {
         page = page.replacen(TITLE, &html! { title { (name) " · quorate" } }.into_string(), 1);
         page = page.replacen(NAME, &html! { b id="cluster-name" { (name) } }.into_string(), 1);
     }

@@ -10,13 +10,10 @@ use crate::http::Api;
 use crate::http::codec::error::ApiError;
 use crate::http::codec::query::decode_path;
 use crate::reason::Reason;
-use crate::replication::Replication;
 
 /// Returns true if a read has failed because this member stops.
 pub(super) fn is_cut_off(api: &Api, failure: &ApiError) -> bool {
-    api.tasks.is_stopping()
-        && matches!(api.replication, Replication::Raft(_))
-        && failure.reason() == Some(Reason::NotCaughtUp)
+    api.tasks.is_stopping() && api.replication.is_raft() && failure.reason() == Some(Reason::NotCaughtUp)
 }
 
 /// The leader's response to a `GET` that [`is_cut_off`], or else its `failure`.

@@ -22,12 +22,15 @@ use super::codec::{body, json};
 use super::turns::Turns;
 use crate::config::{Limits, MemoryConfig};
 use crate::machine::Machine;
+use crate::machine::watch::WatchPlace;
 use crate::observe::Observer;
+use crate::reason::Unavailable;
 use crate::replication::backup::Backups;
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{ClusterView, Role};
 use crate::replication::{Evidence, Replication, Writes, WritesState};
 use crate::security::{Security, SecurityStatus};
+use crate::store::Store;
 use crate::tasks::Tasks;
 use crate::wire::{ClientUrls, Faults, PeerUrl, Reassembly, Relay};
 use body_budget::BodyBudget;
@@ -45,6 +48,8 @@ pub(super) const RELAYS_MAX: usize = 64;
 pub(crate) struct ApiSetup {
     /// In every answer.
     pub node_id: String,
+    /// `CLUSTER_NAME`.
+    pub cluster_name: Option<String>,
     /// The address that it listens on.
     pub addr: SocketAddr,
     /// Its address among the nodes.
@@ -128,6 +133,19 @@ impl Api {
             storage_readings: Arc::new(Semaphore::new(1)),
             setup,
         }
+    }
+
+    /// The machine's store, if this node may serve it.
+    pub(super) fn own_store(&self) -> Result<Arc<Store>, Unavailable> {
+        self.replication.check_serving()?;
+        Ok(self.machine.store())
+    }
+
+    /// Takes a place for a watch, if this node may serve one.
+    pub(super) fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
+        let place = self.machine.watches.enter()?;
+        self.replication.admit_watch()?;
+        Ok(place)
     }
 
     /// The status of the replication, with what else makes this node `degraded`.

@@ -61,7 +61,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a verdict that could not be stored is tried again.
 const SAVE_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the check needs of a mode.
+/// What the check needs of a mode. A node that never leads needs only the first two methods.
 pub(crate) trait Replica: Send + Sync + 'static {
     /// This node's part in the check.
     fn hash_check(&self) -> &HashCheck;
@@ -70,13 +70,23 @@ pub(crate) trait Replica: Send + Sync + 'static {
     fn held(&self) -> Option<Held>;
 
     /// All nodes of the cluster, this one included. `None` unless this node leads.
-    fn participants(&self) -> Option<Vec<Participant>>;
+    fn participants(&self) -> Option<Vec<Participant>> {
+        None
+    }
 
     /// Sends a request to another node. `None` if it does not respond.
-    fn ask(&self, to: &Participant, request: HashRequest) -> impl Future<Output = Option<HashReply>> + Send;
+    fn ask(
+        &self,
+        _to: &Participant,
+        _request: HashRequest,
+    ) -> impl Future<Output = Option<HashReply>> + Send {
+        async { None }
+    }
 
     /// Transfers the leadership, if this mode can.
-    fn hand_over(&self, to: &Participant) -> impl Future<Output = ()> + Send;
+    fn hand_over(&self, _to: &Participant) -> impl Future<Output = ()> + Send {
+        async {}
+    }
 }
 
 /// A store, and how much of the history it holds.

@@ -200,7 +200,7 @@ impl Watches {
     }
 
     /// Takes a place for a watch. From now on changes must be [advanced](Watches::advance).
-    pub(crate) fn enter(&self) -> Result<WatchPlace, Unavailable> {
+    pub fn enter(&self) -> Result<WatchPlace, Unavailable> {
         if let Some(cause) = &self.0.registry.lock().interruption {
             return Err(Unavailable::clone(cause));
         }

@@ -94,8 +94,6 @@ pub(crate) mod syncs;
 pub(crate) mod tally;
 pub(crate) mod version_set;
 
-mod node;
-
 use std::sync::Arc;
 
 use crate::address::PeerUrl;
@@ -108,8 +106,9 @@ use crate::wire::{Faults, Transport};
 pub use durability::PossibleLoss;
 pub(crate) use durability::{DurabilityStatus, LeaderDurability};
 pub use follower::DiskSettings;
+pub use follower::FollowerNode;
+pub use leader::Leader;
 pub use leader_file::LeaderFile;
-pub use node::Quorum;
 
 /// The world around a node: replaced by a simulation in tests.
 #[derive(Clone)]

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::node::Node as _;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -26,9 +27,10 @@ use quorate::config::{LeaderConfig, Limits};
 use quorate::mode::{Durability, Mode};
 use quorate::observe::Observer;
 use quorate::reason::Reason;
+use quorate::replication::Replication;
 use quorate::replication::backup::Restore;
 use quorate::replication::outcome::{Found, ReadError, ReadOptions, Write, WriteFailure};
-use quorate::replication::quorum::{Environment, LeaderSettings, Quorum};
+use quorate::replication::quorum::{Environment, FollowerNode, LeaderSettings};
 use quorate::replication::status::{ClusterView, Condition, ModeStatus};
 use quorate::store::{Change, Transaction, Value, Version};
 use quorate::tasks::Tasks;
@@ -132,7 +134,7 @@ impl Plan {
 #[derive(Clone)]
 struct LeaderHandle {
     url: PeerUrl,
-    quorum: Quorum,
+    quorum: Replication,
     tasks: Tasks,
     killed: CancellationToken,
     members: Vec<PeerUrl>,
@@ -221,7 +223,7 @@ struct Inner {
 #[derive(Clone)]
 pub struct Sim {
     plan: Plan,
-    network: Network<Quorum>,
+    network: Network<Replication>,
     tasks: Tasks,
     started: Instant,
     pool: Arc<Vec<PeerUrl>>,
@@ -232,16 +234,16 @@ pub struct Sim {
     folder: Arc<Folder>,
 }
 
-impl Addressee for Quorum {
+impl Addressee for Replication {
     const MODE: Mode = Mode::Quorum;
 
     fn handle(&self, path: PeerPath, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let node = self.clone();
-        async move { Quorum::handle(&node, path, body).await }.boxed()
+        async move { Replication::handle(&node, path, body).await }.boxed()
     }
 
     fn mark(&self) -> PeerMark {
-        Quorum::mark(self)
+        Replication::mark(self)
     }
 
     /// Its memory dies with it, and what it had said is under way.
@@ -383,7 +385,7 @@ impl Sim {
     fn start_follower(&self, url: &PeerUrl) {
         let tasks = Tasks::new();
         let env = self.environment(url.as_str(), url, &tasks);
-        self.network.put(url, Quorum::start_follower(limits(), None, env));
+        self.network.put(url, Replication::Follower(FollowerNode::start(limits(), None, env)));
         self.inner.lock().follower_tasks.insert(url.clone(), tasks);
     }
 
@@ -446,7 +448,9 @@ impl Sim {
             file: None,
         };
         let (durability, memory) = (self.plan.disks.unwrap_or_default(), self.plan.workload.memory());
-        let quorum = Quorum::start_leader(settings, durability, memory, None, env);
+        let quorum = Replication::Leader(quorate::replication::quorum::Leader::start(
+            settings, durability, memory, None, env,
+        ));
         self.network.put(&url, quorum.clone());
         self.network.count("epochs");
         self.trace(format!("start {url} of {} at W={write_quorum}", members.len()));
@@ -830,8 +834,8 @@ impl Sim {
         self.inner.lock().watched.push(log);
     }
 
-    async fn watch_at(&self, node: Option<Quorum>, time: Duration, log: &mut WatchLog) {
-        if let Some(Ok(view)) = node.as_ref().map(Quorum::key_history) {
+    async fn watch_at(&self, node: Option<Replication>, time: Duration, log: &mut WatchLog) {
+        if let Some(view) = node.as_ref().and_then(Replication::key_history) {
             self.inner.lock().key_histories.read(&view);
         }
 
@@ -973,7 +977,8 @@ impl Sim {
             let smallest = &mut self.inner.lock().smallest_quorum;
             *smallest = quorum.min(*smallest);
         }
-        let change = leader.quorum.set_write_quorum(quorum);
+        let node = leader.quorum.as_leader();
+        let change = node.set_write_quorum(quorum);
         let changed = tokio::time::timeout(Duration::from_millis(time_limit), change).await;
         self.trace(format!("quorum {before} -> {quorum}: {changed:?}"));
         match changed {
@@ -1215,7 +1220,7 @@ impl Sim {
         }
         let written = leader.quorum.write(write).await;
         assert!(written.is_ok(), "a whole cluster does not take a write: {written:?}");
-        while leader.quorum.page(expiry::PREFIX, None, 1).map_or(true, |page| !page.entries.is_empty()) {
+        while leader.quorum.page(expiry::PREFIX, None, 1).map_or(true, |page| !page.is_empty()) {
             assert!(Instant::now() < deadline, "the last keys do not expire");
             sleep(Duration::from_millis(20)).await;
         }
@@ -1315,9 +1320,9 @@ fn op_of(value: &Value) -> OpId {
 }
 
 /// What a node holds; nothing, if it is not complete.
-fn data_of(node: &Quorum) -> Option<BTreeMap<usize, (Version, OpId)>> {
+fn data_of(node: &Replication) -> Option<BTreeMap<usize, (Version, OpId)>> {
     let page = node.page("k", None, 1_000).ok()?;
-    let entries = page.entries.iter().map(|entry| {
+    let entries = page.iter().map(|entry| {
         let key = json_text::key_number(&entry.key).expect("keys have a number");
         let value = entry.change.value().expect("pages hold live entries");
         (key, (entry.version, op_of(value)))

@@ -14,6 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::node::Node as _;
 use quorate::address::PeerUrl;
 use quorate::replication::outcome::Write;
 use quorate::replication::status::ModeStatus;
@@ -297,7 +298,7 @@ impl Operator {
     /// Returns true if the leader serves with every acknowledged write.
     fn check_leader(&self) -> bool {
         let Ok(page) = self.leader.quorum.page("", None, usize::MAX) else { return false };
-        let mut held: Vec<Version> = page.entries.iter().map(|entry| entry.version).collect();
+        let mut held: Vec<Version> = page.iter().map(|entry| entry.version).collect();
         held.sort_unstable();
         let is_current = held == self.acknowledged;
         assert!(is_current || self.has_accepted_loss, "it serves {held:?} of {:?}", self.acknowledged);
@@ -337,7 +338,7 @@ impl Operator {
             } else if let Some(recovery) = recovery.filter(|recovery| recovery.is_overdue) {
                 assert!(may_need_loss, "nothing is at risk: {message}");
                 self.site.note("losses accepted");
-                self.leader.quorum.accept_loss(recovery.epoch).expect("it has asked for that");
+                self.leader.quorum.as_leader().accept_loss(recovery.epoch).expect("it has asked for that");
                 self.has_accepted_loss = true;
             }
             self.site.trace(&message);

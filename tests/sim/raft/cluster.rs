@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::node::Node as _;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -683,7 +684,7 @@ impl Sim {
 
     async fn watch_at(&self, member: Option<Member>, time: Duration, log: &mut WatchLog) {
         if let Some(member) = &member {
-            self.inner.lock().key_histories.read(&member.raft.key_history());
+            self.inner.lock().key_histories.read(&member.raft.key_history().expect("a member has one"));
         }
 
         let Some(Ok(place)) = member.map(|member| member.raft.enter_watch()) else { return };
@@ -709,7 +710,7 @@ impl Sim {
             }
         }
         for member in self.places.iter().filter_map(|place| place.member()) {
-            self.inner.lock().key_histories.read(&member.raft.key_history());
+            self.inner.lock().key_histories.read(&member.raft.key_history().expect("a member has one"));
         }
         let mut known: BTreeMap<Version, _> = watched.iter().flat_map(WatchLog::changes).collect();
         watched.iter().for_each(|log| log.judge(&known));
@@ -1319,8 +1320,8 @@ impl Sim {
         let to = self.draw(|rng| rng.usize(..self.places.len()));
         let Some(member) = self.places[leader].member() else { return };
         let handed = while_alive(&member, member.raft.transfer_lead(&name(to))).await;
-        self.trace(format!("lead to n{to}: {}", matches!(handed, Some(Ok(())))));
-        if matches!(handed, Some(Ok(()))) {
+        self.trace(format!("lead to n{to}: {}", matches!(handed, Some(Ok(_)))));
+        if matches!(handed, Some(Ok(_))) {
             self.network.count("lead handed over");
         }
         self.wait(200).await;
@@ -1498,7 +1499,7 @@ impl Sim {
 
     fn has_expired(&self) -> bool {
         let member = self.places[0].member().expect("healed");
-        member.raft.page(expiry::PREFIX, None, 1).is_ok_and(|page| page.entries.is_empty())
+        member.raft.page(expiry::PREFIX, None, 1).is_ok_and(|page| page.is_empty())
     }
 
     fn states_are_equal(&self) -> bool {
@@ -1622,7 +1623,7 @@ fn shown(
 /// Nothing, if it has not caught up since it joined.
 fn data_of(raft: &Raft) -> Option<BTreeMap<Key, (Version, Number)>> {
     let page = raft.page("k", None, 1_000).ok()?;
-    let entries = page.entries.iter().map(|entry| {
+    let entries = page.iter().map(|entry| {
         let value = entry.change.value().expect("pages hold live entries");
         (key_of(&entry.key), (entry.version, number_of(value)))
     });

@@ -56,7 +56,7 @@ pub(crate) async fn backup(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
     }
     let preserved_bytes_max = api.backups.limits().preserved_bytes_max();
     let salvaged = match &api.replication {
-        Replication::Quorum(quorum) if !is_fresh => quorum.salvage(allows_gaps, preserved_bytes_max)?,
+        Replication::Follower(follower) if !is_fresh => follower.salvage(allows_gaps, preserved_bytes_max)?,
         _ => None,
     };
     let viewed = match salvaged {

@@ -19,8 +19,9 @@ use crate::http::openapi::errors::{BodyErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::http::server::departure::Departure;
 use crate::input::QuorumSize;
+use crate::reason::Reason;
 use crate::replication::Replication;
-use crate::replication::quorum::Quorum;
+use crate::replication::quorum::Leader;
 
 /// Settings of a running leader.
 #[derive(Serialize, ToSchema)]
@@ -49,10 +50,17 @@ struct ConfigRequest {
 }
 
 impl Api {
-    /// The replication, if it has settings that can be changed.
-    fn changeable(&self) -> Result<&Quorum, ApiError> {
+    /// This node as a quorum-mode leader. No other has settings that can be changed.
+    fn changeable(&self) -> Result<&Arc<Leader>, ApiError> {
         match &self.replication {
-            Replication::Quorum(quorum) => Ok(quorum),
+            Replication::Leader(leader) => Ok(leader),
+            Replication::Follower(follower) => {
+                let advice =
+                    follower.leader_url().map_or("and knows none".to_owned(), |url| format!("ask {url}"));
+                let message =
+                    format!("only the leader has these settings, and this node is a follower: {advice}");
+                Err(ApiError::unavailable(Reason::NoLeader, message))
+            }
             Replication::Raft(_) => Err(ApiError::invalid(
                 "in raft mode these settings belong to each node: restart the members one after the other with another \
                  WRITE_QUORUM, or ask for more followers with quorum= on a write",
@@ -74,9 +82,9 @@ pub(crate) async fn config(State(api): State<Arc<Api>>, NoBody(head): NoBody) ->
 }
 
 fn show(api: &Api) -> Result<Response, ApiError> {
-    let quorum = api.changeable()?;
-    let (min, max) = quorum.delays()?;
-    let write_quorum = quorum.status().write_quorum.unwrap_or(0);
+    let leader = api.changeable()?;
+    let (min, max) = leader.delays();
+    let write_quorum = leader.write_quorum();
     let (min_delay, max_delay) = (format_duration(min), format_duration(max));
     let (status, node_id) = (SuccessStatus::Success, &*api.node_id);
     Ok(serialized(&ConfigResponse { status, node_id, write_quorum, min_delay, max_delay }, 0))
@@ -95,15 +103,15 @@ pub(crate) async fn change(
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
-    let quorum = api.changeable()?;
+    let leader = api.changeable()?;
     let ConfigRequest { write_quorum, min_delay, max_delay } = object(&body, api.bounds())?;
     let min_delay = optional_duration("min_delay", min_delay)?;
     let max_delay = optional_duration("max_delay", max_delay)?;
     let delays = || {
-        let (min, max) = quorum.delays()?;
-        Ok::<_, ApiError>((min_delay.unwrap_or(min), max_delay.unwrap_or(max)))
+        let (min, max) = leader.delays();
+        (min_delay.unwrap_or(min), max_delay.unwrap_or(max))
     };
-    let (min, max) = delays()?;
+    let (min, max) = delays();
     if min > max || max >= api.limits.write_timeout {
         return Err(ApiError::invalid(format!(
             "min_delay ({}) must not exceed max_delay ({}), which must be below WRITE_TIMEOUT ({}); nothing was changed",
@@ -112,7 +120,7 @@ pub(crate) async fn change(
             format_duration(api.limits.write_timeout)
         )));
     }
-    let followers = quorum.status().followers().count();
+    let followers = leader.follower_count();
     let write_quorum = write_quorum.map(|wanted| {
         let text = wanted.as_str().map_or_else(|| wanted.to_string(), str::to_owned);
         let size = QuorumSize::parse(&text, 0).map(|size| size.of(followers));
@@ -128,16 +136,16 @@ pub(crate) async fn change(
     }
     // The quorum first: it is the part that can fail.
     if let Some(wanted) = write_quorum {
-        if let Some(start) = quorum.wait_for_start(|_| wanted) {
+        if let Some(start) = leader.wait_for_start(wanted) {
             start.await;
             check_departure(&Departure::of(&head)).await?;
         }
-        quorum.set_write_quorum(wanted).await?;
+        leader.set_write_quorum(wanted).await?;
     }
     if min_delay.is_some() || max_delay.is_some() {
         // Read again: another request may have changed the one that is not given.
-        let (min, max) = delays()?;
-        quorum.set_delays(min, max.max(min))?;
+        let (min, max) = delays();
+        leader.set_delays(min, max.max(min));
     }
     show(&api)
 }

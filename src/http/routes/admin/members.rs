@@ -15,7 +15,10 @@ use crate::http::extract::{JsonBody, NoBody, Path};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, MemberErrors, TokenErrors};
 use crate::http::routes::data::conditions;
 use crate::http::routes::observe::health::is_false;
+use crate::reason::Reason;
+use crate::replication::Replication;
 use crate::replication::outcome::MemberView;
+use crate::replication::raft::Raft;
 use crate::replication::status::{ClusterView, ModeStatus, NodeState, Role};
 
 /// The members of a raft cluster.
@@ -109,7 +112,7 @@ pub(crate) async fn members(State(api): State<Arc<Api>>) -> Result<Response, Api
         ModeStatus::Member(member) => Some(member.term),
         _ => None,
     };
-    let members = api.replication.members().await?.into_iter().map(with_state).collect();
+    let members = api.raft()?.current_members().await?.into_iter().map(with_state).collect();
     Ok(serialized(&MembersResponse { status: "success", node_id: &api.node_id, members, term }, 1024))
 }
 
@@ -148,7 +151,7 @@ pub(crate) async fn add(
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
     let MemberRequest { url } = parse_strings(&body, api.bounds())?;
-    let member = MemberResponse::new(api.replication.add_member(&url).await?, &api);
+    let member = MemberResponse::new(api.raft()?.add_member(&url).await?, &api);
     Ok(serialized(&AddedResponse { status: "success", node_id: &api.node_id, member }, 128))
 }
 
@@ -169,7 +172,7 @@ pub(crate) async fn remove(
     NoBody(head): NoBody,
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
-    api.replication.remove_member(&node_id).await?;
+    api.raft()?.remove_member(&node_id).await?;
     Ok(done(&api.node_id))
 }
 
@@ -196,6 +199,19 @@ pub(crate) async fn transfer(
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
     let LeaderRequest { to } = parse_strings(&body, api.bounds())?;
-    let term = api.replication.transfer_lead(&to).await?;
+    let term = api.raft()?.transfer_lead(&to).await?;
     Ok(transferring(&api.node_id, term))
+}
+
+impl Api {
+    /// This node as a member. Only raft mode has members to list or change.
+    fn raft(&self) -> Result<&Raft, ApiError> {
+        match &self.replication {
+            Replication::Raft(raft) => Ok(raft),
+            Replication::Leader(_) | Replication::Follower(_) => Err(ApiError::unavailable(
+                Reason::FixedMembers,
+                "in quorum mode leader and followers are fixed: restart the leader with another list",
+            )),
+        }
+    }
 }

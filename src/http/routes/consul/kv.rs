@@ -66,7 +66,7 @@ pub(super) async fn get(call: Call) -> Result<Response, Early> {
     call.check_key(Role::Read, &key, false)?;
     let open = async {
         let version = call.api.replication.version();
-        let held = call.api.replication.own_store()?.get(&key);
+        let held = call.api.own_store()?.get(&key);
         let value = held.as_ref().and_then(|held| held.change.value());
         call.api.turns.admit(value.map_or(0, |value| value.as_str().len())).await?;
         let Some(item) = held.as_ref().and_then(Item::of) else {

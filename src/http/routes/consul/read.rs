@@ -121,11 +121,11 @@ impl Call {
     ) -> Result<(), ApiError> {
         let replication = &self.api.replication;
         let watchable = async {
-            let place = replication.enter_watch()?;
+            let place = self.api.enter_watch()?;
             if index > replication.version() {
                 replication.catch_up(Instant::now() + self.api.limits.read_timeout).await?;
             }
-            Ok::<_, Unavailable>((place, replication.version(), replication.own_store()?))
+            Ok::<_, Unavailable>((place, replication.version(), self.api.own_store()?))
         };
         match watchable.await {
             Ok((place, version, store)) => {

@@ -188,7 +188,7 @@ pub(super) async fn info(Path(id): Path<String>, call: Call) -> Result<Response,
     let id = own_session(&call, &id)?;
     let open = async {
         let version = call.api.replication.version();
-        let record = call.api.replication.own_store()?.get(&id.key()).filter(|held| !held.change.is_delete());
+        let record = call.api.own_store()?.get(&id.key()).filter(|held| !held.change.is_delete());
         let found = record.as_ref().and_then(Session::of).map(|session| view(id, session));
         Ok((record.map_or(version, |record| record.version), call.json(&found.as_slice())))
     };
@@ -212,7 +212,7 @@ async fn sessions(call: &Call, node: Option<&str>) -> Result<Response, Early> {
             call.api.turns.admit_whole().await?;
         }
         let version = call.api.replication.version();
-        let records = call.api.replication.own_store()?.page(SESSION_PREFIX, None, usize::MAX);
+        let records = call.api.own_store()?.page(SESSION_PREFIX, None, usize::MAX);
         let views = records.into_iter().filter_map(|Entry { key, version, change }| {
             Some(view(own_id(&key)?, Session::of(&Versioned { version, change })?))
         });

@@ -64,7 +64,7 @@ impl Call {
         if !(head.method == Method::GET && parameters.has("stale")) {
             api.replication.catch_up(Instant::now() + api.limits.read_timeout).await?;
         }
-        let store = api.replication.own_store()?;
+        let store = api.own_store()?;
         let has_keys = |prefix: &str| !store.listed_keys(prefix, 1).is_empty();
         let first_segment = literal.match_indices('/').nth(1).map_or(literal.len(), |(at, _)| at + 1);
         if has_keys(&literal[..literal.rfind("//").map_or(first_segment, |at| at + 2)]) {

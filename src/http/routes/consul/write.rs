@@ -69,7 +69,7 @@ impl Call {
         self.or_at_leader().await?;
         let replication = &self.api.replication;
         let read = async {
-            let store = replication.own_store()?;
+            let store = self.api.own_store()?;
             let draft = Draft::new(&store, store.highest_version());
             let (_, report) = plan(ops, &draft, group_limits(&self.api.limits));
             Ok::<_, ApiError>((store.highest_version() == draft.version()).then_some(report))

@@ -190,8 +190,8 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
     let bytes_as = BytesAs::of(&query)?;
     let (filter, caller) = narrow(parse_filter(&query, api.limits.max_key_bytes)?, api.caller())?;
 
-    let view = match api.replication.key_history().await {
-        Ok(view) => view,
+    let view = match api.replication.confirm_key_history().await {
+        Ok(through) => api.machine.key_history.view(through),
         Err(failure) => return read_at_leader(&api, &head, failure.into()).await,
     };
     let view = view.above(api.floor().await?.unwrap_or_default().version);
@@ -212,7 +212,7 @@ pub(crate) async fn history(State(api): State<Arc<Api>>, head: Parts) -> Result<
         node_id: &api.node_id,
         changes: changes
             .iter()
-            .map(|change| HistoryChange::new(change, api.replication.min_age(change), bytes_as))
+            .map(|change| HistoryChange::new(change, api.machine.min_age(change), bytes_as))
             .collect(),
         next,
         first,

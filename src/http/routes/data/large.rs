@@ -5,7 +5,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::http::Api;
 use crate::http::turns::whole_turn;
-use crate::replication::Replication;
 use crate::replication::outcome::Reads;
 use crate::store::Entry;
 
@@ -19,7 +18,7 @@ const KEY_SHARE_BYTES: usize = 128;
 
 /// Returns true if these keys and prefixes hold more than a listing that needs no turn.
 pub(crate) fn is_large<'a>(api: &Api, parts: impl IntoIterator<Item = Reads<'a>>) -> bool {
-    let Ok(store) = api.replication.own_store() else { return false };
+    let Ok(store) = api.own_store() else { return false };
     let (mut keys, mut bytes) = (0, 0);
     parts.into_iter().any(|part| {
         bytes += match part {
@@ -45,8 +44,10 @@ pub(crate) async fn admit_trees(api: &Api, uri: &Uri, prefixes: &[&str]) -> Opti
         return None;
     }
     whole_turn().await;
-    let Replication::Raft(raft) = &api.replication else { return None };
-    let bytes = raft.own_store().map_or(0, |store| {
+    if !api.replication.is_raft() {
+        return None;
+    }
+    let bytes = api.own_store().map_or(0, |store| {
         let entries = prefixes.iter().flat_map(|prefix| store.page(prefix, None, COUNTED_KEYS_MAX));
         entries.take(COUNTED_KEYS_MAX).map(|entry| entry.size_bytes() + KEY_SHARE_BYTES).sum()
     });

@@ -162,8 +162,8 @@ pub(crate) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
     let caller = api.caller();
     caller.check_lease(lease)?;
     api.replication.apply_own_writes(Reads::All).await;
-    let store = api.replication.own_store()?;
-    let Some(left) = api.replication.time_left(&lease.key()) else {
+    let store = api.own_store()?;
+    let Some(left) = api.machine.time_left(&lease.key()) else {
         return Err(ApiError::no_such_lease(lease));
     };
     if store
@@ -201,7 +201,7 @@ pub(crate) fn check_room(api: &Api, retry: Option<&RetryKey>) -> Result<(), Unav
     if api.replication.is_quorum_follower() {
         return Ok(());
     }
-    let (store, leases_max) = (api.replication.own_store()?, api.limits.leases_max);
+    let (store, leases_max) = (api.own_store()?, api.limits.leases_max);
     if store.count_leases() < leases_max || retry.is_some_and(|retry| store.remembers(retry)) {
         return Ok(());
     }

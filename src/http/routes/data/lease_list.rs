@@ -54,7 +54,7 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
     let limit = query.number("limit", 1)?.map_or(usize::MAX, |limit| limit as usize);
     let mut after = query.text("after").unwrap_or_default().to_owned();
     api.replication.apply_own_writes(Reads::Prefix(LEASE_PREFIX)).await;
-    let (store, caller) = (api.replication.own_store()?, api.caller());
+    let (store, caller) = (api.own_store()?, api.caller());
 
     // A token with prefixes may have to pass all other leases to find its own.
     let visited_max = if caller.is_restricted() { usize::MAX } else { limit };
@@ -70,7 +70,7 @@ pub(crate) async fn leases(State(api): State<Arc<Api>>, uri: Uri) -> Result<Resp
         after = last.to_string();
         leases.extend(page.into_iter().filter(|lease| caller.check_lease(*lease).is_ok()).filter_map(
             |lease| {
-                let expires_in_ms = millis(api.replication.time_left(&lease.key())?);
+                let expires_in_ms = millis(api.machine.time_left(&lease.key())?);
                 Some(ListedLease {
                     lease: lease.to_string(),
                     ttl_ms: millis(lease.ttl().duration()),

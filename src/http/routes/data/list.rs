@@ -31,8 +31,8 @@ use crate::http::openapi::parameters::{
 use crate::http::routes::stopping::read_at_leader;
 use crate::http::state::listing::{Listing, ListingCut, PAGE_BYTES};
 use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
+use crate::machine::Machine;
 use crate::reason::Reason;
-use crate::replication::Replication;
 use crate::replication::outcome::{Guarantees, Reads, millis};
 use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
 
@@ -247,13 +247,13 @@ pub(crate) struct Scan {
 struct Expiry {
     ties: Ties,
     store: Arc<Store>,
-    replication: Replication,
+    machine: Machine,
 }
 
 impl Expiry {
     /// A version that was replaced since the listing began has no deadline any more, and shows its whole TTL.
     fn time_left(&self, entry: &Entry) -> Option<u64> {
-        let (ttl, left) = (entry.change.ttl()?, self.replication.time_left(&entry.key));
+        let (ttl, left) = (entry.change.ttl()?, self.machine.time_left(&entry.key));
         let is_current = self.store.get(&entry.key).is_some_and(|held| held.version == entry.version);
         Some(millis(left.filter(|_| is_current).unwrap_or(ttl.duration())))
     }
@@ -286,12 +286,12 @@ impl Scan {
     ) -> Result<Scan, ApiError> {
         let history_id = api.replication.history_id();
         let open_view = |preserved_bytes_max| -> Result<_, ApiError> {
+            let store = api.own_store()?;
             if !has_expiry {
-                return Ok((api.replication.listing(&prefix, after, preserved_bytes_max)?, None));
+                return Ok((store.open_listing(&prefix, after, preserved_bytes_max), None));
             }
-            let store = api.replication.own_store()?;
             let (view, ties) = store.open_listing_with_ties(&prefix, after, preserved_bytes_max);
-            Ok((view, Some(Expiry { ties, store, replication: api.replication.clone() })))
+            Ok((view, Some(Expiry { ties, store, machine: api.machine.clone() })))
         };
         let caller = api.caller();
         // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.

@@ -36,6 +36,7 @@ use crate::http::openapi::parameters::{
 use crate::http::routes::stopping::read_at_leader;
 use crate::mode::Durability;
 use crate::observe::Acknowledgement;
+use crate::reason::Reason;
 use crate::replication::Replication;
 use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, Written, millis};
 use crate::store::consul::named_holder;
@@ -283,7 +284,8 @@ impl<'a> Stored<'a> {
             |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
         let latency_ms = traced_since.map(|since| ms(since.elapsed()));
         // A write that another node has done was recorded there.
-        let acknowledgements = traced_since.and_then(|_| api.replication.acknowledged_by(written.version));
+        let acknowledgements =
+            traced_since.and_then(|_| api.observer.recorder().acknowledged_by(written.version));
 
         Stored {
             version: written.version,
@@ -362,7 +364,7 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
     check_read(api, key)?;
     let bytes_as = BytesAs::of(query)?;
     let found = api.replication.read(key, parse_read_options(api, query)?).await?;
-    let lease = api.replication.lease_at(key, found.version);
+    let lease = api.machine.lease_at(key, found.version);
     let expires_in_ms = time_left(api, key, &found);
     api.turns.admit(found.value.as_str().len()).await?;
     let Shown { value, value_base64, binary } = bytes_as.show(Some(&found.value));
@@ -384,7 +386,7 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
 /// The milliseconds that a key has left, if it expires.
 pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
     // Without a deadline, the version has expired or was replaced since it was read.
-    found.expires.then(|| api.replication.time_left(key).map_or(0, millis))
+    found.expires.then(|| api.machine.time_left(key).map_or(0, millis))
 }
 
 /// The guarantees that a query asks for. In raft mode, one that names none is linearizable.
@@ -397,7 +399,7 @@ pub(crate) fn parse_read_options(api: &Api, query: &Query<'_>) -> Result<Guarant
     };
     let consistency = query.text("consistency").map(str::to_ascii_lowercase);
     let is_linearizable = match consistency.as_deref() {
-        None => options == ReadOptions::default() && matches!(api.replication, Replication::Raft(_)),
+        None => options == ReadOptions::default() && api.replication.is_raft(),
         Some("local") => false,
         Some("linearizable" | "lease") => true,
         Some(other) => {
@@ -504,6 +506,17 @@ pub(crate) async fn recover(
 ) -> Result<Response, ApiError> {
     Query::parse(head.uri.query(), &[])?;
     let epoch = json::parse_recover(&body, api.bounds())?;
-    api.replication.accept_loss(epoch)?;
-    Ok(done(&api.node_id))
+
+    let why_not = match &api.replication {
+        Replication::Leader(leader) => {
+            leader.accept_loss(epoch)?;
+            return Ok(done(&api.node_id));
+        }
+        Replication::Follower(_) => "this node is a follower: only a leader that starts can accept a loss",
+        Replication::Raft(_) => {
+            "in raft mode there is no loss to accept: a majority has every acknowledged write, and without one the \
+             cluster does not continue"
+        }
+    };
+    Err(ApiError::unavailable(Reason::NotRecovering, why_not))
 }

@@ -18,7 +18,7 @@ use crate::store::{
 pub(crate) fn check_read(api: &Api, key: &str) -> Result<(), ApiError> {
     api.caller().check(Role::Read, key)?;
     if is_reserved(key)
-        && let Ok(store) = api.replication.own_store()
+        && let Ok(store) = api.own_store()
         && store.get(key).is_some_and(|held| held.change.ttl().is_some())
     {
         return Err(rejection(key));
@@ -82,7 +82,7 @@ pub(crate) async fn catch_up(api: &Api) {
 /// Returns true if a compare-and-swap names the holder that its key has at `version`, or is certain to fail.
 fn keeps_holder(api: &Api, key: &str, change: &Change, version: Version) -> bool {
     let is_applied = (1..=api.replication.version()).contains(&version);
-    let (Some(holder), Ok(store)) = (named_holder(change), api.replication.own_store()) else { return false };
+    let (Some(holder), Ok(store)) = (named_holder(change), api.own_store()) else { return false };
     let replaced = store.get(key).filter(|held| held.version == version);
     is_applied && replaced.is_none_or(|held| Item::of(&held).is_some_and(|item| item.session == Some(holder)))
 }
@@ -107,7 +107,7 @@ fn check_legacy(
     retry: Option<&RetryKey>,
     otherwise: impl FnOnce(&Store) -> ApiError,
 ) -> Result<(), ApiError> {
-    let store = api.replication.own_store().map_err(|unavailable| match retry {
+    let store = api.own_store().map_err(|unavailable| match retry {
         Some(_) => ApiError::from_write(WriteFailure::Undecided { message: unavailable.message }, true),
         None => unavailable.into(),
     })?;
@@ -120,7 +120,7 @@ fn check_legacy(
 
 /// Rejects an idempotent request whose record, or the floor that will forget it, needs the name of a legacy key.
 pub(crate) fn check_retry(api: &Api, retry: &RetryKey) -> Result<(), ApiError> {
-    let Ok(store) = api.replication.own_store() else { return Ok(()) };
+    let Ok(store) = api.own_store() else { return Ok(()) };
     let record = retry.key();
     let Some(key) = [RETRY_FLOOR, &record].into_iter().find(|key| store.holds_legacy(key)) else {
         return Ok(());
@@ -134,7 +134,7 @@ pub(crate) fn check_retry(api: &Api, retry: &RetryKey) -> Result<(), ApiError> {
 /// A legacy key with the name of a lease is no lease.
 pub(crate) fn check_lease(api: &Api, lease: LeaseId) -> Result<(), ApiError> {
     api.caller().check_lease(lease)?;
-    match api.replication.own_store() {
+    match api.own_store() {
         Ok(store) if store.holds_legacy(&lease.key()) => Err(ApiError::no_such_lease(lease)),
         _ => Ok(()),
     }

@@ -191,7 +191,7 @@ pub(crate) async fn watch(State(api): State<Arc<Api>>, head: Parts) -> Result<Re
     if is_initial {
         api.turns.admit(usize::MAX).await?;
     }
-    let place = api.replication.enter_watch()?;
+    let place = api.enter_watch()?;
     let floor = api.floor().await?.unwrap_or_default().version;
     let place = place.above(floor);
     let history_id = api.replication.history_id();

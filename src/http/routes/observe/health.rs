@@ -22,6 +22,7 @@ use crate::http::codec::error::ApiError;
 use crate::http::codec::query::Query;
 use crate::http::codec::response::serialized;
 use crate::http::openapi::errors::ServiceErrors;
+use crate::replication::Replication;
 use crate::replication::backup::FolderState;
 use crate::replication::outcome::millis;
 use crate::replication::quorum::DurabilityStatus;
@@ -495,7 +496,7 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
         (api.writes(&status), status.leader.as_deref().map(|url| api.client_url(url)));
     let mut answer = HealthResponse::new(status, &api.node_id);
     (answer.cluster_id, answer.history_id) = (api.replication.cluster_id(), api.replication.history_id());
-    answer.cluster_name = api.replication.cluster_name().map(str::to_owned);
+    answer.cluster_name = api.cluster_name.clone();
     answer.replica = api.replication.is_replica();
     (answer.writes, answer.leader_client_url) = (Some(writes.into()), leader_client_url);
     if let DetailResponse::Leader { followers, .. } | DetailResponse::Member { followers, .. } =
@@ -512,12 +513,14 @@ pub(crate) async fn health(State(api): State<Arc<Api>>) -> Response {
     answer.backup = BackupResponse::new(api.backups.folder_state());
     let bytes = api.machine.memory_use().store.data;
     answer.store = Some(StoreResponse { bytes, max_bytes: api.memory.store_bytes });
-    answer.state_hash = Some(api.replication.hash_check().findings().into());
+    answer.state_hash = Some(api.machine.hash_check.findings().into());
     answer.security = files.map(Into::into);
     answer.access = Some(AccessResponse::new(&api));
     answer.timing = Some(api.replication.timing().into());
     answer.shared_settings = Some(SharedSettings(shared_settings(&api)));
-    answer.given_up_files = api.replication.given_up_files();
+    if let Replication::Follower(follower) = &api.replication {
+        answer.given_up_files = follower.given_up_files();
+    }
     answer.rollback_obstacles = Some(vec![TOO_OLD]);
     answer.build = Some(BuildResponse::new(api.replication.versions().own()));
     serialized(&answer, 1024)

@@ -120,7 +120,7 @@ fn render(
         "Waits of small requests and of bulk work for a turn that was not free, and of large bodies for their budget",
         waits.map(|(queue, waits)| (vec![("queue", queue.to_owned())], MetricValue::Histogram(waits.0.clone()))).into(),
     ));
-    families.extend(state_hashes(&api.replication.hash_check().findings()));
+    families.extend(state_hashes(&api.machine.hash_check.findings()));
     families.extend(api.security.status().into_iter().flat_map(security));
     families.extend(latencies(&api.observer));
     families.extend(storage_status.into_iter().flat_map(storage));

@@ -152,8 +152,8 @@ async fn prediction(
 ) -> Result<PredictionResponse, ApiError> {
     // Syncs are not timed by key or by link.
     let timed = match &api.replication {
-        Replication::Quorum(quorum) if question.prefix.is_none() && question.what_if.is_empty() => {
-            quorum.timed_writes()
+        Replication::Leader(leader) if question.prefix.is_none() && question.what_if.is_empty() => {
+            leader.timed_writes()
         }
         _ => Vec::new(),
     };
@@ -177,7 +177,7 @@ fn default_durability(api: &Api) -> Option<Durability> {
 /// The timed fsyncs, if a write waits for such ones by default.
 fn awaited_fsyncs(api: &Api) -> Vec<TimedWrite> {
     match (&api.replication, default_durability(api)) {
-        (Replication::Quorum(quorum), Some(Durability::Disk)) => quorum.timed_writes(),
+        (Replication::Leader(leader), Some(Durability::Disk)) => leader.timed_writes(),
         _ => Vec::new(),
     }
 }

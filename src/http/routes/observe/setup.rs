@@ -68,7 +68,7 @@ impl AccessResponse {
 pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
     let limits = &api.limits;
     let mut settings = BTreeMap::from([
-        ("CLUSTER_NAME", api.replication.cluster_name().unwrap_or("not set").to_owned()),
+        ("CLUSTER_NAME", api.cluster_name.as_deref().unwrap_or("not set").to_owned()),
         ("MAX_KEY_BYTES", format_size(limits.max_key_bytes)),
         ("MAX_BODY_BYTES", format_size(limits.max_body_bytes)),
         ("MAX_PEER_BODY_BYTES", format_size(limits.max_peer_body_bytes)),
@@ -77,7 +77,7 @@ pub(super) fn shared_settings(api: &Api) -> BTreeMap<&'static str, String> {
         ("MAX_MISSED_HEARTBEATS", limits.max_missed_heartbeats.to_string()),
     ]);
     // Only a node that takes writes checks these, so a follower in quorum mode may have others.
-    let is_raft = matches!(api.replication, Replication::Raft(_));
+    let is_raft = api.replication.is_raft();
     if is_raft || api.replication.role() == Role::Leader {
         let bounds = api.bounds();
         settings.extend([

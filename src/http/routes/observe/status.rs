@@ -196,7 +196,7 @@ impl StatusResponse<'_> {
             own: OwnResponse::from(mode),
             cluster_id: api.replication.cluster_id(),
             history_id: api.replication.history_id(),
-            cluster_name: api.replication.cluster_name(),
+            cluster_name: api.cluster_name.as_deref(),
             leader_client_url: leader.as_deref().map(|url| api.client_url(url)),
             leader,
             version,

@@ -8,4 +8,4 @@ mod node;
 pub(crate) mod state;
 
 pub use disk::DiskSettings;
-pub(super) use node::FollowerNode;
+pub use node::FollowerNode;

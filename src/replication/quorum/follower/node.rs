@@ -21,10 +21,10 @@ use super::state::{FORMER, Follower};
 use crate::config::Limits;
 use crate::input::QuorumSize;
 use crate::machine::Machine;
-use crate::machine::hash_check::Held;
-use crate::machine::watch::WatchPlace;
+use crate::machine::hash_check::{HashCheck, Held, Replica, compare_states};
 use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
+use crate::replication::backup::Viewed;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, check_read_quorum, millis};
 use crate::replication::quorum::DurabilityStatus;
@@ -33,11 +33,11 @@ use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
 use crate::replication::status::Timing;
 use crate::replication::status::{ClusterView, Condition, ModeStatus, NodeState, NodeView, Role};
 use crate::storage::StorageStatus;
-use crate::store::{Graces, PointInTimeView, Store, Version};
+use crate::store::{Graces, Store, Version};
 use crate::wire::{Addressee, Epoch, Incarnation, PeekReply, PeekRequest, PeerPath, Versions, call};
 
 /// A follower's pure state behind its lock, and the reads that wait on it.
-pub(crate) struct FollowerNode {
+pub struct FollowerNode {
     limits: Limits,
     env: Environment,
     incarnation: Incarnation,
@@ -47,7 +47,7 @@ pub(crate) struct FollowerNode {
     pub(crate) machine: Machine,
     disk: Option<FollowerDisk>,
     /// `CLUSTER_NAME`.
-    pub(crate) cluster_name: Option<String>,
+    cluster_name: Option<String>,
 }
 
 struct FollowerCore {
@@ -66,8 +66,34 @@ struct FollowerCore {
 }
 
 impl FollowerNode {
-    /// A blank follower.
-    pub(crate) fn new(limits: Limits, env: Environment) -> FollowerNode {
+    /// Starts an empty follower without a disk. It waits for a leader.
+    pub fn start(limits: Limits, cluster_name: Option<String>, env: Environment) -> Arc<FollowerNode> {
+        FollowerNode::new(limits, env).run(cluster_name)
+    }
+
+    /// Starts a follower with what its data directory holds. The error says what to do.
+    pub async fn start_with_disk(
+        limits: Limits,
+        disk: DiskSettings,
+        cluster_name: Option<String>,
+        env: Environment,
+    ) -> Result<Arc<FollowerNode>, String> {
+        let node = FollowerNode::open(limits, env, disk).await?.run(cluster_name);
+        let keeper = node.clone();
+        node.env.tasks.spawn_until_stopped("disk", async move { keeper.keep_disk().await });
+        Ok(node)
+    }
+
+    /// Starts the tasks that every follower has.
+    fn run(self, cluster_name: Option<String>) -> Arc<FollowerNode> {
+        let node = Arc::new(FollowerNode { cluster_name, ..self });
+        node.env.tasks.spawn_until_stopped("hash check", compare_states(node.clone()));
+        node.env.tasks.spawn_until_stopped("watch contact", node.clone().monitor_contact());
+        node
+    }
+
+    /// An empty follower.
+    fn new(limits: Limits, env: Environment) -> FollowerNode {
         let incarnation = Incarnation(fastrand::Rng::with_seed(env.seed).u64(1..));
         let waiting_reads = WaitingReads::new(limits.max_waiting_reads);
         // It applies entries out of order, so it has no key history.
@@ -97,7 +123,7 @@ impl FollowerNode {
     }
 
     /// A follower with what its data directory holds. The error says what to do.
-    pub(crate) async fn open(
+    pub(super) async fn open(
         limits: Limits,
         env: Environment,
         settings: DiskSettings,
@@ -143,13 +169,6 @@ impl FollowerNode {
         self.core.lock().follower.leader().map(ToString::to_string)
     }
 
-    /// The last complete store, even if a majority contradicts it.
-    pub(crate) fn held(&self) -> Option<Held> {
-        let core = self.core.lock();
-        let (store, epoch, through) = core.follower.complete()?;
-        Some(Held { store: store.clone(), through, epoch: Some(epoch) })
-    }
-
     /// The last complete store and the version up to which it holds everything.
     pub(crate) fn complete_store(&self) -> Result<(Arc<Store>, Version), Unavailable> {
         self.machine.hash_check.check_trusted()?;
@@ -166,11 +185,7 @@ impl FollowerNode {
 
     /// Opens a view of the last complete store, and waits until every version of it is held. If a snapshot replaces
     /// that store meanwhile, its missing versions never arrive, and the new store is viewed instead.
-    pub(crate) async fn view(
-        &self,
-        prefix: &str,
-        preserved_bytes_max: usize,
-    ) -> Result<(Arc<PointInTimeView>, Epoch), Unavailable> {
+    pub(crate) async fn view(&self, prefix: &str, preserved_bytes_max: usize) -> Result<Viewed, Unavailable> {
         let deadline = Instant::now() + self.limits.read_timeout;
         loop {
             self.complete_store()?;
@@ -196,7 +211,7 @@ impl FollowerNode {
                     }
                 };
                 if through >= view.at() {
-                    return Ok((view, epoch));
+                    return Ok(Viewed::of_epoch(view, epoch));
                 }
                 if timeout_at(deadline, changed).await.is_err() {
                     let message = format!(
@@ -210,29 +225,9 @@ impl FollowerNode {
         }
     }
 
-    /// The time that a key has left here, if it expires.
-    pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
-        // Another thread may have stored the version that was read, and not recorded its deadline yet.
-        let _between_messages = self.core.lock();
-        self.machine.expirations.left(key)
-    }
-
-    /// Takes a place for a watch.
-    pub(crate) fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
-        self.complete_store()?;
-        self.machine.watches.enter()
-    }
-
     /// Every version up to this one is held.
     pub(crate) fn version(&self) -> Version {
         self.core.lock().follower.applied_through()
-    }
-
-    /// See [`FollowerDisk::check`].
-    pub(crate) async fn check_disk(&self) {
-        if let Some(disk) = &self.disk {
-            disk.check().await;
-        }
     }
 
     /// The version that this follower has loaded from its disk, while it is in that epoch. What it has missed
@@ -264,6 +259,15 @@ impl FollowerNode {
         Err(Unavailable::new(Reason::Incomplete, "this node is not in sync with its leader yet"))
     }
 
+    /// The same check, once it has looked at its disk and caught up.
+    pub(crate) async fn ready_in_sync(&self, deadline: Instant) -> Result<(), Unavailable> {
+        if let Some(disk) = &self.disk {
+            _ = timeout_at(deadline, disk.check()).await;
+        }
+        self.ready()?;
+        self.catch_up(deadline).await
+    }
+
     pub(crate) fn node_id(&self) -> &str {
         &self.env.node_id
     }
@@ -292,12 +296,23 @@ impl FollowerNode {
     /// Reads a key from the last complete store.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
         let (store, _) = self.complete_store().map_err(ReadError::Unavailable)?;
-        Found::live(store.get(key)).ok_or(ReadError::KeyNotFound)
+        let found = Found::live(store.get(key)).ok_or(ReadError::KeyNotFound)?;
+
+        // Another thread may have stored this version, and not yet told the machine its deadline.
+        if found.expires {
+            drop(self.core.lock());
+        }
+        Ok(found)
+    }
+
+    /// The error for a read that only the leader serves.
+    pub(crate) fn not_leader(&self) -> ReadError {
+        ReadError::NotLeader { leader: self.leader_url() }
     }
 
     pub(crate) async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
         if options.min_acks.is_some() {
-            return Err(ReadError::NotLeader { leader: self.leader_url() });
+            return Err(self.not_leader());
         }
         let deadline = Instant::now() + self.limits.read_timeout;
         if let Some(min_version) = options.min_version {
@@ -469,5 +484,18 @@ impl FollowerNode {
             nodes: leading.into_iter().chain([own]).collect(),
             mode,
         }
+    }
+}
+
+impl Replica for FollowerNode {
+    fn hash_check(&self) -> &HashCheck {
+        &self.machine.hash_check
+    }
+
+    /// The last complete store, even if a majority contradicts it.
+    fn held(&self) -> Option<Held> {
+        let core = self.core.lock();
+        let (store, epoch, through) = core.follower.complete()?;
+        Some(Held { store: store.clone(), through, epoch: Some(epoch) })
     }
 }

@@ -1,12 +1,14 @@
 //! Whether this leader still has its quorum, which its watches depend on: without one, it may have been replaced unnoticed.
 
+use std::sync::Arc;
+
 use super::{Leader, Phase};
 use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
 
 impl Leader {
     /// Ends the watches whenever this leader is out of touch, until the node stops.
-    pub(crate) async fn monitor_contact(&self) {
+    pub(crate) async fn monitor_contact(self: Arc<Self>) {
         let mut monitor =
             ContactMonitor::new(self.machine.watches.clone(), self.settings.limits.down_after());
         loop {

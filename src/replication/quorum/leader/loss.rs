@@ -103,7 +103,7 @@ impl Leader {
     }
 
     /// Lets a leader that starts go on without the followers it waits for, giving up what only `epoch` may have held.
-    pub(crate) fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
+    pub fn accept_loss(&self, epoch: Epoch) -> Result<(), Unavailable> {
         let core = &mut *self.core.lock();
         let refused = |message: String| Err(Unavailable::new(Reason::NotRecovering, message));
         let Some(wait) = self.waits_for(core) else {

@@ -10,9 +10,11 @@ mod capacity;
 mod contact;
 mod durability;
 mod expiry;
+mod hash_check;
 mod leases;
 mod loss;
 mod members;
+mod node;
 mod probe;
 mod quorum_change;
 mod read;
@@ -61,7 +63,7 @@ pub(super) enum Phase {
 }
 
 /// The state of the leader that changes together, under one lock.
-pub(super) struct Core {
+pub(crate) struct Core {
     pub(super) phase: Phase,
     pub(super) epoch: Epoch,
     /// What the followers record for the next leader.
@@ -108,15 +110,15 @@ pub(super) struct LinkHandle {
     pub(super) sync: Notify,
 }
 
-/// The state that the leader's tasks and requests share.
-pub(super) struct Leader {
+/// The leader: the state that its tasks and requests share.
+pub struct Leader {
     /// The builds of the followers.
-    pub versions: Versions,
+    pub(crate) versions: Versions,
     pub(super) settings: LeaderSettings,
     /// `CLUSTER_NAME`.
     pub(super) cluster_name: Option<String>,
     pub(super) env: Environment,
-    pub(super) incarnation: Incarnation,
+    pub(crate) incarnation: Incarnation,
     pub(super) core: Mutex<Core>,
     pub(crate) machine: Machine,
     /// The machine's store, which a leader never replaces.
@@ -245,13 +247,13 @@ impl Leader {
     }
 
     /// W: as many followers a write waits for unless it asks for another number.
-    pub(in crate::replication::quorum) fn write_quorum(&self) -> usize {
+    pub(crate) fn write_quorum(&self) -> usize {
         // Relaxed: whoever must not miss a change holds the lock under which it is made.
         self.write_quorum.load(Ordering::Relaxed)
     }
 
     /// F.
-    pub(super) fn follower_count(&self) -> usize {
+    pub(crate) fn follower_count(&self) -> usize {
         self.membership.followers.len()
     }
 

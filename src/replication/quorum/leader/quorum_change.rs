@@ -12,7 +12,7 @@ use crate::reason::{Reason, Unavailable};
 
 impl Leader {
     /// Changes W. The change goes on if the caller is cancelled.
-    pub(crate) async fn set_write_quorum(self: &Arc<Self>, quorum: usize) -> Result<(), Unavailable> {
+    pub async fn set_write_quorum(self: &Arc<Self>, quorum: usize) -> Result<(), Unavailable> {
         let shared = self.clone();
         let (done, end) = oneshot::channel();
         self.env.tasks.spawn_until_stopped("quorum change", async move {

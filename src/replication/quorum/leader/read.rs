@@ -8,40 +8,57 @@ use tokio::time::Instant;
 use super::wait::Waited;
 use super::{Core, Leader};
 use crate::input::QuorumSize;
-use crate::machine::key_history::HistoryView;
-use crate::machine::watch::WatchPlace;
 use crate::reason::Unavailable;
+use crate::replication::backup::Viewed;
 use crate::replication::outcome::{Found, ReadError, ReadOptions, check_read_quorum};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::read_quorum::{KnownNodes, read_quorum};
+use crate::store::Version;
 use crate::wire::{PeekReply, Refusal, RefusalReason, Success, follower_list_id};
 
 impl Leader {
+    /// Checks that the leader serves. While it does, that takes no lock.
+    pub(crate) fn check_readable(&self) -> Result<(), Unavailable> {
+        if self.is_serving.load(Ordering::Acquire) && !self.machine.hash_check.is_outvoted() {
+            return Ok(());
+        }
+        self.check_serving(&self.core.lock())
+    }
+
     /// Reads a key from the leader's store, whether the write was acknowledged or not.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
-        if !self.is_serving.load(Ordering::Acquire) || self.machine.hash_check.is_outvoted() {
-            self.check_serving(&self.core.lock()).map_err(ReadError::Unavailable)?;
-        }
+        self.check_readable().map_err(ReadError::Unavailable)?;
         Found::live(self.store.get(key)).ok_or(ReadError::KeyNotFound)
     }
 
-    /// Takes a place for a watch.
-    pub(crate) fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
-        let place = self.machine.watches.enter()?;
+    /// Opens a view of the store. It may show writes that no quorum holds yet, as a plain read may.
+    pub(crate) fn view(&self, prefix: &str, preserved_bytes_max: usize) -> Result<Viewed, Unavailable> {
+        // Versions are assigned and applied under this lock.
         let core = self.core.lock();
         self.check_serving(&core)?;
+
+        let view = self.store.open_view(prefix, core.version, preserved_bytes_max);
+        Ok(Viewed::of_epoch(view, core.epoch))
+    }
+
+    /// Checks that the leader serves a watch that has just taken its place.
+    pub(crate) fn admit_watch(&self) -> Result<(), Unavailable> {
+        let core = self.core.lock();
+        self.check_serving(&core)?;
+
         // Acknowledgements that came before there was a watch have not advanced it.
-        self.machine.watches.advance(self.final_version(&core));
-        Ok(place)
+        self.advance_watches(&core);
+        Ok(())
     }
 
-    /// The key history, as far as watches may show it.
-    pub(crate) fn key_history(&self) -> Result<HistoryView, Unavailable> {
+    /// The version up to which the key history may be shown: as far as watches go.
+    pub fn key_history_end(&self) -> Result<Version, Unavailable> {
         let core = self.core.lock();
         self.check_serving(&core)?;
-        Ok(self.machine.key_history.view(self.final_version(&core)))
+        Ok(self.final_version(&core))
     }
 
+    /// Reads a key with the guarantees asked for.
     pub(crate) async fn read(&self, key: &str, options: ReadOptions) -> Result<Found, ReadError> {
         let deadline = Instant::now() + self.settings.limits.read_timeout;
         self.check_serving(&self.core.lock()).map_err(ReadError::Unavailable)?;

@@ -21,12 +21,27 @@ use crate::replication::outcome::{Committed, Request, WriteFailure, Written};
 use crate::replication::quorum::backlog::{BacklogEntry, Constraints, Size};
 use crate::replication::quorum::dependency::Dependency;
 use crate::replication::quorum::syncs::SyncGoal;
-use crate::store::{Action, Companion, Entry, Group, Operation, Version};
+use crate::store::{Action, Companion, Entry, Group, Operation, PROBE_PREFIX, Version};
 pub(super) use bookkeeping::serving_bits;
 use precondition::FailedPrecondition;
 use transaction::Source;
 
 impl Leader {
+    /// Carries out a client's change, with the durability that it asks for or the default.
+    pub(crate) async fn serve_write(&self, request: Request) -> Result<Committed, WriteFailure> {
+        let asked = request.durability.unwrap_or(self.default_durability());
+
+        // Nobody misses a probe. So no later write has to save it, and no later leader to look for it.
+        let is_probe = matches!(&request.action, Action::Write(write) if write.key.starts_with(PROBE_PREFIX));
+        let durability = if is_probe { asked } else { self.durability_of(asked).await };
+
+        let committed = self.submit(request, durability).await?;
+        if !is_probe {
+            self.note_acknowledged(committed.written.version, asked);
+        }
+        Ok(committed)
+    }
+
     /// Carries out any change and waits for its quorum. `durability` is the one in effect for the request.
     pub(crate) async fn submit(
         &self,

@@ -27,12 +27,42 @@ use super::recovery::decide::{Adoption, decide};
 use super::recovery::{Additions, Answers, Cluster, Mismatch, Plan, Wait, explain};
 use super::{PossibleLoss, link};
 use crate::address::PeerUrl;
+use crate::config::MemoryConfig;
+use crate::machine::hash_check::compare_states;
 use crate::machine::watch::Gap;
+use crate::mode::Durability;
 use crate::observe::REPEATED;
 use crate::replication::backup::version_after_loss;
+use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::store::backup::Summary;
 use crate::store::{Ages, Graces, Version};
 use crate::wire::{Epoch, Membership, Origin, Roster};
+
+impl Leader {
+    /// Starts a leader and its tasks. It recovers at once.
+    pub fn start(
+        settings: LeaderSettings,
+        durability: Durability,
+        memory: MemoryConfig,
+        cluster_name: Option<String>,
+        env: Environment,
+    ) -> Arc<Leader> {
+        let mut leader = Leader::new(settings, durability, memory, env);
+        leader.cluster_name = cluster_name;
+        let leader = Arc::new(leader);
+
+        let tasks = &leader.env.tasks;
+        tasks.spawn_until_stopped("recovery", recover(leader.clone()));
+        tasks.spawn_until_stopped("watches", leader.machine.watches.clone().dispatch());
+        tasks.spawn_until_stopped("sweep", leader.clone().sweep_leftovers());
+        if let Some(file) = leader.settings.file.clone() {
+            tasks.spawn_until_stopped("leader file", leader.clone().keep_file(file));
+        }
+        tasks.spawn_until_stopped("hash check", compare_states(leader.clone()));
+        tasks.spawn_until_stopped("watch contact", leader.clone().monitor_contact());
+        leader
+    }
+}
 
 /// Recovers, then starts the links.
 pub(crate) async fn recover(shared: Arc<Leader>) {

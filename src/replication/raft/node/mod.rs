@@ -34,17 +34,13 @@ use super::types::settings::{Joining, Settings};
 use super::write::sampling::{peek_at, recorded_rows};
 use crate::config::MemoryConfig;
 use crate::machine::Machine;
-use crate::machine::hash_check::{HashCheck, PeekOrHash, Replica, compare_states};
-use crate::machine::key_history::HistoryView;
-use crate::machine::watch::WatchPlace;
+use crate::machine::hash_check::{PeekOrHash, Replica, compare_states};
 use crate::mode::Mode;
-use crate::observe::Acknowledgement;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 use crate::replication::history::Applied;
 use crate::replication::outcome::{
-    Committed, Found, MemberError, MemberView, Page, ReadError, ReadOptions, Reads, Request, Write,
-    WriteFailure, Written,
+    Committed, Found, MemberError, MemberView, ReadError, ReadOptions, Reads, Request, WriteFailure,
 };
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::replication::status::Timing;
@@ -52,7 +48,7 @@ use crate::replication::status::{ClusterView, Role};
 use crate::storage::CommitStats;
 use crate::storage::StorageStatus;
 use crate::storage::disk::{disk_space, folder_bytes, needed_bytes};
-use crate::store::{Action, Key, LeaseId, Store, Version};
+use crate::store::{Action, Key, Version};
 use crate::wire::{PeerMark, PeerPath, Refusal, RefusalReason, Versions, encode, parse_message, wrong_mode};
 use shared::MemberShared;
 use start::{StartError, start};
@@ -73,11 +69,6 @@ impl Raft {
         let shared = Arc::new(start(settings, joining, memory, env).await?);
         shared.tasks.spawn_until_stopped("hash check", compare_states(shared.clone()));
         Ok(Raft(shared))
-    }
-
-    /// This member's part in the comparison of state hashes.
-    pub(crate) fn hash_check(&self) -> &HashCheck {
-        self.0.hash_check()
     }
 
     /// The machine that this member's entries feed.
@@ -116,11 +107,6 @@ impl Raft {
         Ok(committed)
     }
 
-    /// Carries out a write, here or at the leader.
-    pub async fn write(&self, write: Write) -> Result<Written, WriteFailure> {
-        Ok(self.submit(write.into_request(None)).await?.written)
-    }
-
     /// The wait for the writes that this member has acknowledged in that part of the store, if it has not applied them.
     pub(crate) fn wait_for_own_writes(&self, reads: Reads<'_>) -> Option<BoxFuture<'_, ()>> {
         self.0.writes.own.wait(reads)
@@ -128,7 +114,7 @@ impl Raft {
 
     /// Reads a key from this node's store.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
-        check_current(&self.0.cluster.peers).map_err(ReadError::Unavailable)?;
+        self.check_serving().map_err(ReadError::Unavailable)?;
         Found::live(self.0.reader.store().get(key)).ok_or(ReadError::KeyNotFound)
     }
 
@@ -219,20 +205,9 @@ impl Raft {
         Err(Unavailable::new(Reason::NotCaughtUp, problem))
     }
 
-    /// A page of this node's own live entries, in key order.
-    pub fn page(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, Unavailable> {
-        Ok(Page { entries: self.own_store()?.page(prefix, after, limit) })
-    }
-
-    /// Returns this node's store, once it has applied everything that it had before its start.
-    pub(crate) fn own_store(&self) -> Result<Arc<Store>, Unavailable> {
-        check_current(&self.0.cluster.peers)?;
-        Ok(self.0.reader.store())
-    }
-
-    /// See [`Store::lease_at`].
-    pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
-        self.0.reader.store().lease_at(key, version)
+    /// Checks that this node has applied everything that it had before its start.
+    pub(crate) fn check_serving(&self) -> Result<(), Unavailable> {
+        check_current(&self.0.cluster.peers)
     }
 
     /// Opens a view of this node's store, as far as it has applied the log.
@@ -241,16 +216,6 @@ impl Raft {
         check_complete(peers)?;
         let view = self.0.reader.open_view(prefix, preserved_bytes_max);
         Ok(Viewed { view, mode: Mode::Raft, cluster_id: peers.cluster_id(), epoch: None })
-    }
-
-    /// The time that a key has left on this node, if it expires.
-    pub(crate) fn time_left(&self, key: &str) -> Option<Duration> {
-        self.0.machine.time_left(key)
-    }
-
-    /// The age that a version has at least, if that is known.
-    pub(crate) fn min_age(&self, version: Version) -> Option<Duration> {
-        self.0.machine.expirations.min_age(version)
     }
 
     /// The wait for the ages from before this member's start.
@@ -264,19 +229,8 @@ impl Raft {
 
     /// See [`Replication::recovered`](crate::replication::Replication::recovered).
     pub(crate) fn recovered(&self) -> Result<Applied, Unavailable> {
-        check_current(&self.0.cluster.peers)?;
+        self.check_serving()?;
         Ok(self.0.reader.replayed())
-    }
-
-    /// Takes a place for a watch.
-    pub fn enter_watch(&self) -> Result<WatchPlace, Unavailable> {
-        check_current(&self.0.cluster.peers)?;
-        self.0.machine.watches.enter()
-    }
-
-    /// The changes that this member has applied, with the values that they replaced.
-    pub fn key_history(&self) -> HistoryView {
-        self.0.machine.key_history.view(self.version())
     }
 
     /// The address of the leader, as far as this node knows.
@@ -296,7 +250,7 @@ impl Raft {
 
     /// Checks that this node belongs to a cluster and knows its leader.
     pub(crate) fn ready(&self) -> Result<(), Unavailable> {
-        check_current(&self.0.cluster.peers)?;
+        self.check_serving()?;
         self.has_leader()
     }
 
@@ -388,11 +342,6 @@ impl Raft {
         recorded_rows(&self.0.cluster)
     }
 
-    /// The followers that have acknowledged a traced write so far.
-    pub(crate) fn acknowledged_by(&self, version: Version) -> Option<Vec<Acknowledgement>> {
-        self.0.cluster.peers.rows.observer().recorder().acknowledged_by(version)
-    }
-
     /// All members, as this node knows them.
     pub fn members(&self) -> Vec<MemberView> {
         self.0.cluster.members()
@@ -418,13 +367,8 @@ impl Raft {
         remove_member(&self.0.cluster, node_id).await
     }
 
-    /// Transfers the leadership to a member.
-    pub async fn transfer_lead(&self, node_id: &str) -> Result<(), MemberError> {
-        self.begin_transfer(node_id).await.map(drop)
-    }
-
     /// Transfers the leadership to a member, and returns the term in which that began.
-    pub(crate) async fn begin_transfer(&self, node_id: &str) -> Result<u64, MemberError> {
+    pub async fn transfer_lead(&self, node_id: &str) -> Result<u64, MemberError> {
         transfer_to(&self.0.cluster, node_id).await
     }
 
@@ -432,11 +376,6 @@ impl Raft {
     pub fn mark(&self) -> PeerMark {
         let peers = &self.0.cluster.peers;
         PeerMark { node: peers.storage_id, cluster: peers.cluster_id().unwrap_or_default() }
-    }
-
-    /// `CLUSTER_NAME`.
-    pub(crate) fn cluster_name(&self) -> Option<&str> {
-        self.0.cluster.peers.cluster_name.as_deref()
     }
 
     /// The id of the cluster, once this node belongs to one.
@@ -479,7 +418,7 @@ impl Raft {
             PeerPath::RaftWrite => {
                 let request: ForwardedBatch = shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
                 // The outcomes would come from its own state. The sender tries again at the next leader.
-                self.hash_check().check_trusted_by_peers()?;
+                shared.machine.hash_check.check_trusted_by_peers()?;
                 Ok(encode(&shared.writes.forwarded(request).await))
             }
             PeerPath::RaftReadIndex => {
@@ -499,7 +438,7 @@ impl Raft {
             PeerPath::RaftPeek => {
                 let request: PeekOrHash = shared.cluster.peers.receive(&body)?;
                 if let Some(request) = request.state_hash {
-                    return Ok(encode(&self.hash_check().handle(shared.held(), request)));
+                    return Ok(encode(&shared.machine.hash_check.handle(shared.held(), request)));
                 }
                 let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
                 check_current(&shared.cluster.peers).map_err(refused)?;

@@ -129,7 +129,7 @@ async fn a_key_that_is_replaced_within_an_entry_does_not_keep_its_old_expiry() {
     ];
     let before = play.applied();
     join_all(requests.map(|request| play.raft.submit(request))).await;
-    assert_eq!((play.applied(), play.raft.time_left("k")), (before + 1, Some(long)));
+    assert_eq!((play.applied(), play.raft.machine().time_left("k")), (before + 1, Some(long)));
 }
 
 /// Keeps out a commit for each. Their records take versions, and evict and replay one another within the entry.

@@ -26,7 +26,7 @@ mod voting;
 
 use super::types::proposal::Operation;
 use super::types::{Command, LogEntry, LogId};
-use crate::replication::outcome::Write;
+use crate::replication::outcome::{Write, WriteFailure, Written};
 use crate::store::{Change, Value};
 use openraft::entry::RaftEntry;
 
@@ -53,4 +53,11 @@ fn put(key: &str, value: &str) -> Write {
 
 fn entry(at: At, operations: Vec<Operation>) -> LogEntry {
     LogEntry::new_normal(log_id(at), Command::new(operations))
+}
+
+impl super::Raft {
+    /// Carries out a write, here or at the leader.
+    async fn write(&self, write: Write) -> Result<Written, WriteFailure> {
+        Ok(self.submit(write.into_request(None)).await?.written)
+    }
 }

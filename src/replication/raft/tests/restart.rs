@@ -28,7 +28,7 @@ async fn a_restarted_member_shows_nothing_before_it_shows_all() {
         let least = ReadOptions { min_version: Some(1), ..ReadOptions::default() };
         let least = play.raft.read("k", least).await;
         let of_least = matches!(least, Err(ReadError::Unavailable(why)) if why.reason == Reason::Incomplete);
-        let page = play.raft.page("", None, 10);
+        let page = play.raft.check_serving();
         let peek: Result<serde_json::Value, _> =
             play.tell(3, PeerPath::RaftPeek, PeekRequest { key: "k".into() }).await;
         let of_peek = peek.is_err_and(|refusal| refusal.reason == RefusalReason::Unavailable);
@@ -48,6 +48,6 @@ async fn a_restarted_member_shows_nothing_before_it_shows_all() {
     sleep(Duration::from_secs(1)).await;
     assert!(is_incomplete(&play).await);
     play.append((2, 3), Some((3, 3)), vec![], Some((3, 3))).await;
-    play.until("it is current", |play| play.raft.page("", None, 10).is_ok()).await;
+    play.until("it is current", |play| play.raft.check_serving().is_ok()).await;
     assert_eq!(read(&play).await.unwrap().value.as_str(), "1");
 }

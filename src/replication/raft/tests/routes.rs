@@ -455,7 +455,7 @@ async fn a_node_that_joins_shows_nothing_until_it_has_caught_up() {
     play.until("it knows its cluster", is_in).await;
     let read = play.raft.read("k", ReadOptions::default()).await;
     std::assert_matches!(&read, Err(ReadError::Unavailable(why)) if why.reason == Reason::Incomplete);
-    assert_eq!(play.raft.page("", None, 10).unwrap_err().reason, Reason::Incomplete);
+    assert_eq!(play.raft.check_serving().unwrap_err().reason, Reason::Incomplete);
     assert_eq!(play.raft.ready().unwrap_err().reason, Reason::Incomplete);
 }
 

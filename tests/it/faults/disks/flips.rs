@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use quorate::address::PeerUrl;
 use quorate::config::{Limits, MemberConfig, MemoryConfig, Synchronous};
 use quorate::observe::Observer;
+use quorate::replication::Replication;
 use quorate::replication::backup::Restore;
 use quorate::replication::outcome::{ReadOptions, Write};
 use quorate::replication::raft::storage::{Opened, open};
@@ -114,13 +115,15 @@ async fn serve(directory: &Path, restore: Option<Restore>, told: &Recording) -> 
     while raft.read("k0", ReadOptions { is_linearizable: true, ..ReadOptions::default() }).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let held = raft.page("", None, 1_000).unwrap().entries.into_iter().map(|entry| {
+    let node = Replication::Raft(raft);
+    node.check_serving().unwrap();
+    let held = node.machine().store().page("", None, 1_000).into_iter().map(|entry| {
         (entry.key.to_string(), (entry.version, entry.change.into_value().unwrap().as_str().to_owned()))
     });
     assert_eq!(BTreeMap::from_iter(held), told.data);
     let change = Some(Value::from_json_text("1")).into();
     let write = Write { key: "next".into(), change, quorum: None, if_version: None, is_traced: false };
-    assert!(raft.write(write).await.unwrap().version > told.version);
+    assert!(node.submit(write.into_request(None)).await.unwrap().written.version > told.version);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::node::Node as _;
 use quorate::mode::Durability;
 use quorate::replication::outcome::Write;
 use quorate::store::{Change, Ttl, Value};
@@ -52,7 +53,7 @@ impl Sim {
 }
 
 pub(super) fn count_keys(leader: &LeaderHandle) -> usize {
-    leader.quorum.page("", None, usize::MAX).expect("it serves").entries.len()
+    leader.quorum.page("", None, usize::MAX).expect("it serves").len()
 }
 
 /// Keeps out 128 deletes per round trip.

@@ -8,11 +8,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::Node as _;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
 use quorate::mode::Durability;
+use quorate::replication::Replication;
 use quorate::replication::outcome::{Committed, Write, WriteFailure};
-use quorate::replication::quorum::{DiskSettings, PossibleLoss, Quorum};
+use quorate::replication::quorum::{DiskSettings, FollowerNode, PossibleLoss};
 use quorate::replication::raft::{Disk, SimulatedDisk};
 use quorate::replication::status::Condition;
 use quorate::store::{Change, Value, Version};
@@ -101,7 +103,8 @@ impl Sim {
             self.network.count("starts from a checkpoint");
         }
         let settings = DiskSettings::new(self.directory(url), checkpoint_every_bytes, disk);
-        let follower = Quorum::open_follower(limits(), settings, None, env).await;
+        let follower =
+            FollowerNode::start_with_disk(limits(), settings, None, env).await.map(Replication::Follower);
         self.network.put(url, follower.unwrap_or_else(|error| panic!("seed {}: {error}", self.plan.seed)));
     }
 
@@ -155,10 +158,10 @@ impl Sim {
         let losable = is_whole.then(|| self.losable(&leader));
         self.trace(format!("power cut, clean {is_clean}, whole {is_whole}"));
         if is_clean {
-            let nodes: Vec<Quorum> = self.pool.iter().filter_map(|url| self.network.node(url)).collect();
+            let nodes: Vec<Replication> = self.pool.iter().filter_map(|url| self.network.node(url)).collect();
             // If the hand is dropped meanwhile, a follower that is closed must not stay.
             self.pool.iter().for_each(|url| self.network.remove(url));
-            futures::future::join_all(nodes.iter().map(Quorum::close)).await;
+            futures::future::join_all(nodes.iter().map(Replication::close)).await;
         }
         self.network.count(if is_clean { "clean stops of all" } else { "power cuts" });
         self.pool.iter().for_each(|url| self.crash(url));
@@ -233,13 +236,13 @@ impl Sim {
         if status.condition != Condition::Recovering && !super::is_deposed(&status) {
             ledger.assigned = ledger.assigned.max(status.version);
         }
-        ledger.reported.extend(leader.quorum.possible_loss());
+        ledger.reported.extend(leader.quorum.as_leader().possible_loss());
     }
 
     /// The cluster is whole and quiet.
     pub(super) fn judge_ledger(&self, leader: &LeaderHandle) {
         self.note_leader(leader);
-        let held = leader.quorum.page(PREFIX, None, usize::MAX).expect("it serves").entries;
+        let held = leader.quorum.page(PREFIX, None, usize::MAX).expect("it serves");
         let (seed, ledger) = (self.plan.seed, &self.inner.lock().ledger);
         let may_lose = self.plan.disks == Some(Durability::Disk) && !seed.is_multiple_of(3);
         assert!(

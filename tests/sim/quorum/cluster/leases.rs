@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::node::Node as _;
 use quorate::mode::Durability;
 use quorate::store::{LeaseId, Ttl};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -88,9 +89,8 @@ fn a_lost_keep_alive_is_honoured_by_all_later_leaders() {
             let sim = Sim::calm(seed, Way::default(), Some(Durability::Memory));
             sim.start_missing_followers(sim.pool.iter()).await;
             let leader = sim.once_whole().await;
-            let newest = |leader: &LeaderHandle| {
-                leader.quorum.page("", None, 9).expect("it serves").entries[0].version
-            };
+            let newest =
+                |leader: &LeaderHandle| leader.quorum.page("", None, 9).expect("it serves")[0].version;
             sleep_until(renew(&leader, false).await - TTL / 2).await;
             let (lagging, crashing) = (leader.members[0].clone(), leader.members[1].clone());
             sim.network.cut(&leader.url, &lagging);

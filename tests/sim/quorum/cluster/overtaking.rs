@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::node::Node as _;
 use futures::FutureExt;
 use quorate::replication::outcome::{ReadError, ReadOptions, Write};
 use quorate::store::{Change, Comparison, Expected, RetryKey, Transaction, TransactionOp, Ttl, Value};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::node::Node as _;
 use quorate::address::PeerUrl;
 use quorate::replication::outcome::{ReadOptions, Write, WriteFailure, Written};
 use quorate::store::{Change, Value, Version};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::node::Node as _;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate::address::PeerUrl;
+use quorate::replication::Replication;
 use quorate::replication::outcome::{ReadOptions, Write};
-use quorate::replication::quorum::Quorum;
 use quorate::store::{Change, Value, Version};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -113,13 +114,13 @@ async fn gate(site: &Site, leader: &Leader, members: &[usize]) {
     }
 }
 
-async fn write(leader: &Quorum, key: &str) -> Option<Version> {
+async fn write(leader: &Replication, key: &str) -> Option<Version> {
     let change = Change::put(Value::from_json_text("1"));
     let write = Write { key: key.into(), change, quorum: None, if_version: None, is_traced: false };
     leader.write(write).await.ok().map(|written| written.version)
 }
 
-async fn keep_writing(leader: &Mutex<Quorum>, acknowledged: &mut BTreeMap<String, Version>) {
+async fn keep_writing(leader: &Mutex<Replication>, acknowledged: &mut BTreeMap<String, Version>) {
     for number in 0..u64::MAX {
         let key = format!("k{number}");
         let leader = leader.lock().clone();

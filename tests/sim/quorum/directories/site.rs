@@ -8,7 +8,8 @@ use quorate::address::PeerUrl;
 use quorate::config::{LeaderConfig, Limits, MemoryConfig};
 use quorate::mode::Durability;
 use quorate::observe::Observer;
-use quorate::replication::quorum::{DiskSettings, Environment, LeaderSettings, Quorum};
+use quorate::replication::Replication;
+use quorate::replication::quorum::{DiskSettings, Environment, FollowerNode, LeaderSettings};
 use quorate::replication::raft::{Disk, SimulatedDisk};
 use quorate::replication::status::{Condition, ModeStatus};
 use quorate::tasks::Tasks;
@@ -28,7 +29,7 @@ pub const RECOVERY_WAIT: Duration = Duration::from_millis(100);
 pub type Directory = u64;
 
 pub struct Leader {
-    pub quorum: Quorum,
+    pub quorum: Replication,
     pub followers: Vec<PeerUrl>,
     pub write_quorum: usize,
     tasks: Tasks,
@@ -43,7 +44,7 @@ impl Leader {
 
 pub struct Site {
     pub rng: fastrand::Rng,
-    pub network: Network<Quorum>,
+    pub network: Network<Replication>,
     running: BTreeMap<PeerUrl, (Directory, Tasks)>,
     directories: Directory,
     folder: Folder,
@@ -113,7 +114,13 @@ impl Site {
         let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
         let settings = DiskSettings::new(self.folder.path().join(directory.to_string()), 1 << 30, disk);
         disk::power_on(&settings.directory, env.seed, &tasks);
-        self.network.put(url, Quorum::open_follower(limits(), settings, None, env).await.expect("it opens"));
+        self.network.put(
+            url,
+            FollowerNode::start_with_disk(limits(), settings, None, env)
+                .await
+                .map(Replication::Follower)
+                .expect("it opens"),
+        );
         assert!(self.running.insert(url.clone(), (directory, tasks)).is_none(), "{url} runs twice");
     }
 
@@ -150,7 +157,13 @@ impl Site {
         };
         let settings = LeaderSettings { leader, limits: limits(), restore: None, file: None };
         Leader {
-            quorum: Quorum::start_leader(settings, Durability::Disk, MemoryConfig::UNLIMITED, None, env),
+            quorum: Replication::Leader(quorate::replication::quorum::Leader::start(
+                settings,
+                Durability::Disk,
+                MemoryConfig::UNLIMITED,
+                None,
+                env,
+            )),
             followers,
             write_quorum,
             tasks,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::node::Node as _;
 use quorate::store::{Change, LeaseId, Transaction, TransactionOp, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -32,7 +33,7 @@ impl Sim {
     async fn count_keys(&self, prefix: &str) -> usize {
         let count = || {
             let leader = self.places[self.leader()?].member()?;
-            Some(leader.raft.page(prefix, None, usize::MAX).ok()?.entries.len())
+            Some(leader.raft.page(prefix, None, usize::MAX).ok()?.len())
         };
         self.wait_for("a leader serves", CONVERGENCE, || count().is_some()).await;
         count().unwrap_or_default()

@@ -51,7 +51,7 @@ pub(super) fn families(api: &Api) -> Vec<Family> {
         ),
     ];
     // A node that recovers cannot say, and 0 would look like a loss.
-    if let Ok(store) = api.replication.own_store() {
+    if let Ok(store) = api.own_store() {
         families.extend([
             Family::gauge("quorate_keys", "Keys of clients in this node's copy", store.count_listed() as f64),
             Family::gauge("quorate_leases", "Leases in this node's copy", store.count_leases() as f64),

@@ -1,8 +1,10 @@
 //! Whether this follower still learns of every final change, which its watches depend on, and from whom.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{FollowerCore, FollowerNode};
+use crate::machine::hash_check::Replica;
 use crate::machine::watch::ContactMonitor;
 use crate::reason::{Reason, Unavailable};
 use crate::store::Version;
@@ -32,7 +34,7 @@ impl FollowerNode {
     }
 
     /// Ends the watches whenever this follower is out of touch, until the node stops.
-    pub(crate) async fn monitor_contact(&self) {
+    pub(crate) async fn monitor_contact(self: Arc<Self>) {
         let mut monitor = ContactMonitor::new(self.machine.watches.clone(), self.limits.down_after());
         let mut applied = 0;
         loop {

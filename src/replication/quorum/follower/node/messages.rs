@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::super::disk::{FollowerDisk, Message};
 use super::super::state::Follower;
 use super::FollowerNode;
-use crate::machine::hash_check::PeekOrHash;
+use crate::machine::hash_check::{PeekOrHash, Replica};
 use crate::observe::REPEATED;
 use crate::replication::quorum::version_set::VersionSet;
 use crate::store::{Graces, Version};

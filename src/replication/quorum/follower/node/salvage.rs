@@ -1,7 +1,6 @@
 //! The backup of a follower that no leader keeps up to date, as an operator takes it before accepting a loss.
 
 use super::FollowerNode;
-use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 
@@ -29,6 +28,6 @@ impl FollowerNode {
             );
             return Err(Unavailable::new(Reason::NotCaughtUp, message));
         }
-        Ok(Some(Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }))
+        Ok(Some(Viewed::of_epoch(view, epoch)))
     }
 }
