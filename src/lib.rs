@@ -8,9 +8,9 @@
 //! 7  main · cli            serve · cluster · bench · commands for people
 //!    internals             for fuzz targets; a cargo feature, off by default
 //! 6  bench                 measures a cluster as its clients see it; a cargo feature
-//!    node                  composition root: builds store, replication and router; owns every task; start and stop
+//!    node                  composition root: builds store, replication and router; owns every task; the load and the probes
 //! 5  http          [axum]  routes <-> calls; the only place that knows status codes
-//! 4  replication           Replication { Quorum, Raft }: what a mode promises, and the outcomes that both return
+//! 4  replication           Replication { Leader, Follower, Raft }: what a mode promises, and the outcomes that both return
 //!      quorum              a fixed leader, W acknowledgements; followers may keep a journal on disk
 //!      raft    [openraft]  an elected leader; log and votes on disk
 //! 3  machine               what follows from the entries: watches, deadlines, the key history, the hash check

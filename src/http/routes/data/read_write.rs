@@ -264,8 +264,9 @@ pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, Api
     let write = Write { key: key.clone(), change, quorum, if_version, is_traced };
     let traced_since = is_traced.then(Instant::now);
     let is_plain = retry.is_none() && lease.is_none() && !must_exist && !keeps_ttl;
+
+    // Both return once the quorum holds it: docs/architecture/2-quorum.md#the-life-of-a-write.
     let written = if is_plain {
-        // Returns once the quorum holds it: docs/architecture/2-quorum.md#the-life-of-a-write.
         api.submit(write.into_request(durability)).await?.written
     } else {
         Box::pin(write_in_transaction(api, write, durability, retry, lease, must_exist, keeps_ttl)).await?
