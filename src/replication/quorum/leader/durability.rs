@@ -1,5 +1,6 @@
 //! The leader's side of `durability`: it asks followers for syncs, and lets requests wait for them.
 
+use std::mem::DropGuard;
 use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
@@ -13,21 +14,12 @@ use crate::observe::fsyncs::TimedWrite;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
-use crate::replication::quorum::syncs::{SyncGoal, Ticket};
+use crate::replication::quorum::syncs::SyncGoal;
 use crate::store::{Group, Version};
 use crate::wire::Incarnation;
 
 /// Syncs that are asked for within `MAX_TAIL` versions, so that a short tail does not wait for the followers' own pace.
 const SYNCS_PER_TAIL: u64 = 4;
-
-/// Ends a wait for a sync when its request is dropped.
-struct Waiting<'a>(&'a Leader, Ticket);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.core.lock().syncs.cancel(self.1);
-    }
-}
 
 impl Leader {
     /// `DURABILITY`.
@@ -219,14 +211,17 @@ impl Leader {
     ) -> Result<usize, usize> {
         let acks = |core: &Core| count_synced(self.members(core), goal);
         let (waiter, released) = oneshot::channel();
-        let _waiting = {
+        let ticket = {
             let core = &mut *self.core.lock();
             if acks(core) >= quorum {
                 return Ok(acks(core));
             }
             self.want_sync(core, goal.version);
-            Waiting(self, core.syncs.wait(goal, quorum, waiter))
+            core.syncs.wait(goal, quorum, waiter)
         };
+
+        // The wait also ends when its request is dropped.
+        let _waiting = DropGuard::new(ticket, |ticket| self.core.lock().syncs.cancel(ticket));
         match timeout_at(deadline, released).await {
             Ok(Ok(acks)) => Ok(acks),
             _ => match acks(&self.core.lock()) {
