@@ -23,6 +23,7 @@
 //!    reason                    why a node is unavailable
 //!    mode                      quorum or raft
 //!    input                     encodings, booleans and quorums as people write them
+//!    migration                 stored values that serde_json no longer reads
 //!    units                     durations and sizes as text
 //! ```
 //!
@@ -41,6 +42,7 @@ mod input;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod machine;
+mod migration;
 pub mod mode;
 mod net;
 pub mod node;

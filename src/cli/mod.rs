@@ -53,8 +53,8 @@ enum CliCommand {
     /// Measure the write latency of each quorum
     ///
     /// Without --leader, it starts a cluster on free ports and stops it at the end. With --leader, it writes keys under a random
-    /// prefix such as bench-3fa9c1-, and deletes them after a successful run. Latency is measured at the client, from request to
-    /// response. It exits with 1 if a follower differs from the leader afterwards.
+    /// prefix below `_quorate/probe/`, which the key history leaves out, and deletes them after a successful run. Latency is
+    /// measured at the client, from request to response. It exits with 1 if a follower differs from the leader afterwards.
     Bench(commands::bench::BenchArgs),
     /// Store a value
     #[command(after_help = EXIT_CODES_SHORT)]
@@ -211,6 +211,10 @@ pub fn print_error(message: &str) {
 }
 
 fn run_command(command: CliCommand) -> Result<(), CliError> {
+    if !matches!(command, CliCommand::Serve(_)) {
+        logging::print_migrations();
+    }
+
     match command {
         CliCommand::Serve(args) => commands::serve::run(args),
         CliCommand::Cluster(args) => block_on(commands::cluster::run(args)),

@@ -11,6 +11,7 @@ use super::error::Fault;
 use super::records::{checksum, read_position};
 use super::writer::Writer;
 use super::{FIRST_INDEX, LogPosition, LogRow};
+use crate::migration::migrate_record;
 
 fn damaged(index: u64, what: &str) -> Fault {
     Fault::Damaged(format!("entry {index} of the log {what}"))
@@ -55,7 +56,7 @@ impl Writer {
     pub(super) fn read(&self, indexes: Range<u64>, bytes_max: usize) -> Result<Vec<LogRow>, Fault> {
         let mut found = Vec::new();
         self.scan(indexes, bytes_max, |position, command| {
-            let command: Box<RawValue> = serde_json::from_slice(command)
+            let command: Box<RawValue> = serde_json::from_slice(&migrate_record(command))
                 .map_err(|error| damaged(position.index, &format!("is not JSON: {error}")))?;
             found.push(LogRow { position, command: command.into() });
             Ok(())

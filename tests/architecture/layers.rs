@@ -43,12 +43,19 @@ const COMPONENTS: &[Component] = &[
     component(0, "reason", None),
     component(0, "mode", None),
     component(0, "input", None),
+    component(0, "migration", None),
     component(0, "units", None),
 ];
 
 /// Imports on the same layer that are meant to be.
-const NEIGHBOURS: &[(&str, &str)] =
-    &[("main", "cli"), ("store", "mode"), ("store", "units"), ("store", "input"), ("security", "input")];
+const NEIGHBOURS: &[(&str, &str)] = &[
+    ("main", "cli"),
+    ("store", "mode"),
+    ("store", "units"),
+    ("store", "input"),
+    ("store", "migration"),
+    ("security", "input"),
+];
 
 /// External crates that one module hides from all others, so that they can be replaced there.
 const HOMES: &[(&str, &str)] = &[

@@ -8,7 +8,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use super::foreign::ETCD_FIELDS;
 use super::lines::{HEADER, OTHER_FIELDS, VALUE_FIELDS};
 use super::stream::{base64_in, shows_base64};
-use super::{Format, env, terminal};
+use super::{Format, env, export_lines};
 use crate::input::packing;
 
 /// What a row of Consul may have.
@@ -151,7 +151,7 @@ fn of_text(text: &str, name: &str) -> Result<Format, String> {
             Err(format!("line {} is a comment or a Markdown fence: remove it", index + 1))
         }
         _ if env::begins(text) => Ok(Format::Env),
-        _ if terminal::has_export(text.as_bytes()) => Ok(Format::Export),
+        _ if export_lines::has_export(text.as_bytes()) => Ok(Format::Export),
         _ if name.ends_with(".env") => Ok(Format::Env),
         // The line is not shown: such files hold secrets.
         Some((index, _)) => Err(format!(

@@ -23,6 +23,7 @@ use serde_json::value::RawValue;
 use super::stream::{Fields, Objects, base64_in, each_text, shows_base64};
 use super::values::respelled_envelope;
 use super::{Record, Sink, json_value};
+use crate::migration::migrate_value;
 use crate::store::Ttl;
 use crate::store::consul::bytes_of;
 
@@ -227,7 +228,8 @@ pub(super) fn record_of(
 }
 
 fn read_value(key: &str, fields: &mut Fields, sink: &mut Sink<'_>) -> Result<Box<RawValue>, String> {
-    let (bytes, text) = (fields.take_base64("value_base64")?, fields.take("value_text", "a string")?);
+    let (bytes, text) =
+        (fields.take_base64("value_base64")?, fields.take::<String>("value_text", "a string")?);
     // `jq '{value, value_base64}'` gives null for the one that is missing.
     let mut value = fields.0.remove("value").filter(|value| bytes.is_none() || value.get() != "null");
     if (fields.is_true("binary") || bytes.is_some())
@@ -240,7 +242,7 @@ fn read_value(key: &str, fields: &mut Fields, sink: &mut Sink<'_>) -> Result<Box
         (Some(value), None, None) => Ok(value),
         // Only `value` has Consul's attributes.
         (Some(value), None, Some(bytes)) if bytes_of(value.get()) == bytes => Ok(value),
-        (None, Some(json), None) => json_value(json),
+        (None, Some(json), None) => json_value(migrate_value(key, &json)),
         (None, None, Some(bytes)) => json_value(envelope::wrap(&bytes)),
         (None, None, None) => Err("it has no \"value\"".into()),
         _ => Err("it has more than one value".into()),

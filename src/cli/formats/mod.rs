@@ -10,12 +10,12 @@ mod backup;
 mod bounded;
 mod detect;
 mod env;
+mod export_lines;
 mod foreign;
 mod json;
 mod lines;
 mod notes;
 mod stream;
-mod terminal;
 #[cfg(test)]
 mod tests;
 pub(super) mod tree;
@@ -167,8 +167,8 @@ pub(super) fn read(
     let input: Box<dyn Read> = match format {
         // It is copied to a file first.
         Format::Backup => Box::new(whole),
-        Format::Export | Format::Jsonl if terminal::has_export(&head) => {
-            Box::new(terminal::WithoutRemarks::new(BufReader::new(bound.apply(whole)), &mut remarks))
+        Format::Export | Format::Jsonl if export_lines::has_export(&head) => {
+            Box::new(export_lines::ExportLines::new(BufReader::new(bound.apply(whole)), &mut remarks))
         }
         _ => Box::new(bound.apply(whole)),
     };

@@ -376,3 +376,19 @@ fn what_cannot_be_read_is_named() {
         assert!(error.contains(cause), "{}: {error}", input.escape_ascii());
     }
 }
+
+/// Keeps out an export or a backup of 0.10.0 that cannot be read, also if a value has line breaks.
+#[test]
+fn old_values_are_migrated() {
+    use sha2::{Digest, Sha256};
+
+    let records = r#"{"key":"a","version":1,"value":{"$serde_json::private::RawValue":1}}
+{"key":"b","version":2,"value_text":"{\n\"$serde_json::private::RawValue\":2}"}"#;
+    let migrated =
+        [r#"a={"_serde_json::private::RawValue":1}"#, "b={\n\"_serde_json::private::RawValue\":2}"];
+    check(&format!("{{\"quorate_export\":1}}\n{records}\n{{\"count\":2}}\n"), Format::Export, &migrated);
+
+    let backup = format!("{}\n{records}\n", BACKUP.lines().next().unwrap());
+    let sha256 = data_encoding::HEXLOWER.encode(&Sha256::digest(&backup));
+    check(&format!("{backup}{{\"count\":2,\"sha256\":\"{sha256}\"}}\n"), Format::Backup, &migrated);
+}

@@ -13,9 +13,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use self::repeats::RepeatSummary;
 use self::writer::{Burst, LineFormat, LineWriter};
@@ -28,6 +31,15 @@ const EQUAL_LINES_MAX: u32 = 5;
 /// Only openraft's errors are logged by default. It warns of every message that a member does not answer.
 /// `LOG=openraft=…` shows more.
 const OPENRAFT_LOG: &str = "openraft=error";
+
+/// Prints the warnings of a [migration](crate::migration), for a command that reads stored data and has no log.
+pub(super) fn print_migrations() {
+    let lines = tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false);
+    let lines = lines.with_ansi(false).with_target(false).with_level(false).without_time();
+    let only_migrations = Targets::new().with_target(crate::migration::WARNINGS, LevelFilter::WARN);
+    // It fails only if there is a log already.
+    let _ = lines.finish().with(only_migrations).try_init();
+}
 
 /// The running log. Cheap to clone.
 #[derive(Clone)]

@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::{BackupError, BackupHead, FORMAT, LINE_BYTES_MAX, Summary, Tail, check_entry, is_plain};
 use crate::input::{self, Decoder};
+use crate::migration::{migrate_record, migrate_value};
 use crate::store::reserved::clients_key;
 use crate::store::{Change, Entry, Key, Store, Ttl, Value, Version, release_order};
 
@@ -129,11 +130,12 @@ impl<R: BufRead> BackupReader<R> {
             return Err(self.unknown_kind());
         }
         self.hash_line();
-        let record: ReadRecord =
-            serde_json::from_slice(&self.line).map_err(|error| self.damaged(&error.to_string()))?;
+        let record: ReadRecord = serde_json::from_slice(&migrate_record(&self.line))
+            .map_err(|error| self.damaged(&error.to_string()))?;
         let value = match (record.value, record.value_text) {
             (Some(value), None) => value,
             (None, Some(text)) if !is_plain(&text) => {
+                let text = migrate_value(&record.key, &text);
                 if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
                     return Err(self.damaged(&format!("value_text is not JSON: {error}")));
                 }

@@ -6,6 +6,7 @@ mod edited;
 mod invocations;
 mod legacy_keys;
 mod nodes;
+mod raw_value;
 mod stored;
 mod surface;
 

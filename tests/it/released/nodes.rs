@@ -61,7 +61,7 @@ impl Nodes {
     }
 
     /// `n1` leads the others, with a write quorum of 2. Writes wait for the disks.
-    fn use_quorum_mode(&mut self) {
+    pub(super) fn use_quorum_mode(&mut self) {
         for (node, role) in self.cluster.nodes.iter_mut().zip(["leader", "follower", "follower"]) {
             for name in ["MODE", "PEERS", "ELECTION_TIMEOUT_MIN", "ELECTION_TIMEOUT_MAX"] {
                 node.unset(name);

@@ -12,6 +12,7 @@
 mod layout1;
 pub(crate) mod record;
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind};
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 use super::format::unknown::{explain, names_unknown, parse_strictly};
 use super::types::SnapshotMeta;
 use super::types::dedup::Dedup;
+use crate::migration::migrate_record;
 use crate::storage::directory::{Directory, private_file};
 use crate::storage::frames::{Frame, FrameReader, FrameWriter};
 use crate::storage::fsync;
@@ -69,8 +71,8 @@ pub(crate) struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the snapshot in `directory`, if there is one. Removes incomplete files, and rewrites a snapshot of layout 1.
-    /// Blocks.
+    /// Opens the snapshot in `directory`, if there is one. Removes incomplete files. Rewrites a snapshot of layout 1,
+    /// or with a value to migrate, because other members get the file as it is. Blocks.
     pub(crate) fn open(directory: &Directory) -> io::Result<SnapshotStore> {
         for entry in fs::read_dir(directory.path())? {
             let name = entry?.file_name().into_string().unwrap_or_default();
@@ -100,10 +102,20 @@ impl SnapshotStore {
         } else {
             let head = file.head()?;
             // The head decides which entries of the log are dropped, before openraft loads the file. The checksum alone is quick.
-            if !file.is_intact().unwrap_or(false) {
+            let mut needs_migration = false;
+            let is_intact = file.is_intact(|text| {
+                needs_migration |= matches!(migrate_record(text.as_bytes()), Cow::Owned(_));
+            });
+            if !is_intact.unwrap_or(false) {
                 file.verify()?;
             }
-            *in_use.held.lock() = Some((head, file));
+
+            if needs_migration {
+                let mut records: Vec<Record> = file.migrated_records()?;
+                in_use.write(head.meta, head.version, Throttle::Off, || std::mem::take(&mut records))?;
+            } else {
+                *in_use.held.lock() = Some((head, file));
+            }
         }
         Ok(in_use)
     }
@@ -418,7 +430,7 @@ impl SnapshotFile {
 
     /// The error for a record that cannot be parsed. A flipped bit makes an unknown field as well, so the checksum decides.
     fn unparsable(&self, error: String) -> io::Error {
-        if names_unknown(&error) && self.is_intact().unwrap_or(false) {
+        if names_unknown(&error) && self.is_intact(|_| ()).unwrap_or(false) {
             return invalid(format!(
                 "the snapshot {} cannot be read: {}",
                 self.path.display(),
@@ -428,10 +440,29 @@ impl SnapshotFile {
         self.damaged(&error)
     }
 
-    /// Returns true if the bytes are those that were written, whatever they mean. Blocks.
-    fn is_intact(&self) -> io::Result<bool> {
+    /// The migrated records of a file that [is intact](Self::is_intact). The checksum of their contents no longer
+    /// applies. Blocks.
+    fn migrated_records(&self) -> io::Result<Vec<Record>> {
+        let mut frames = self.frames()?;
+        self.read_head(&mut frames)?;
+
+        let mut records: Vec<Record> = Vec::new();
+        while let Some(Frame { kind, text }) = frames.read()?
+            && kind != END
+        {
+            let json = migrate_record(text.as_bytes());
+            let record = Record::parse(kind, &String::from_utf8_lossy(&json));
+            records.push(record.map_err(|error| self.unparsable(error))?);
+        }
+        Ok(records)
+    }
+
+    /// Returns true if the bytes are those that were written, whatever they mean. Passes the text of each record
+    /// to `inspect`. Blocks.
+    fn is_intact(&self, mut inspect: impl FnMut(&str)) -> io::Result<bool> {
         let mut frames = self.frames()?;
         while let Some(Frame { kind, text }) = frames.read()? {
+            inspect(text);
             if kind == END {
                 let end: End = serde_json::from_str(text)?;
                 return Ok(end.checksum == frames.frames.checksum_before());
@@ -768,6 +799,20 @@ mod tests {
             }
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
         }
+    }
+
+    /// Keeps out a value that only the readers of later layouts migrate.
+    #[test]
+    fn a_value_in_layout_1_is_migrated() {
+        let folder = Folder::new();
+        let meta = serde_json::to_string(&meta(1).encode()).unwrap();
+        let entry = r#"{"key":"k","version":1,"value":{"$serde_json::private::RawValue":1}}"#;
+        let records = format!("{{\"snapshot\":1,\"meta\":{meta},\"version\":1}}\n{entry}\n");
+        let end = format!("{{\"count\":1,\"checksum\":{}}}\n", crc32fast::hash(records.as_bytes()));
+        fs::write(folder.path().join(FILE), records + &end).unwrap();
+
+        let migrated = Value::from_json_text(r#"{"_serde_json::private::RawValue":1}"#);
+        assert_eq!(in_use(&folder).unwrap().store.get("k").unwrap().change, Change::put(migrated));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::super::state::{GivenUp, SavedState};
 use super::FORMAT;
 use super::journal::Row;
+use crate::migration::migrate_record;
 use crate::mode::Mode;
 use crate::storage::frames::{FrameReader, FrameWriter};
 use crate::storage::throttle::Throttle;
@@ -104,7 +105,7 @@ pub(super) fn check_format(directory: &Path) -> io::Result<()> {
 /// Reads and checks the checkpoint, if there is one. An error of kind `InvalidData` means damage. Blocks.
 pub(super) fn load(directory: &Path) -> io::Result<Option<Head>> {
     let take = |head: &Head, text: &str| {
-        let entry = serde_json::from_str::<WireEntry>(text).map_err(invalid)?;
+        let entry = serde_json::from_slice::<WireEntry>(&migrate_record(text.as_bytes())).map_err(invalid)?;
         let store = head.state.store().ok_or_else(|| invalid("it has entries, but no store"))?;
         store.apply(&Entry::try_from(entry).map_err(invalid)?);
         Ok(())

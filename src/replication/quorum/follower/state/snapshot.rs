@@ -107,7 +107,9 @@ impl Follower {
                     let Some(stage) = self.stage.take_if(|stage| stage.snapshot == number) else {
                         return self.discarded(number);
                     };
-                    if (stage.entries, stage.checksum.finish()) != (count, checksum) {
+                    // The journal has checksums of its own, and a migrated value does not match the leader's.
+                    let is_intact = self.is_replaying || stage.checksum.finish() == checksum;
+                    if stage.entries != count || !is_intact {
                         return self.discarded(number);
                     }
                     assert_eq!(
