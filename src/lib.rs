@@ -24,6 +24,7 @@
 //!    mode                      quorum or raft
 //!    input                     encodings, booleans and quorums as people write them
 //!    migration                 stored values that serde_json no longer reads
+//!    directory_sync            the fsync of a directory
 //!    units                     durations and sizes as text
 //! ```
 //!
@@ -37,6 +38,7 @@ pub mod address;
 pub mod bench;
 pub mod cli;
 pub mod config;
+mod directory_sync;
 pub(crate) mod http;
 mod input;
 #[cfg(feature = "internals")]

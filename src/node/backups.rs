@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::config::BackupConfig;
+use crate::directory_sync::sync_directory;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
 use crate::replication::backup::{Backup, Backups, LastBackup, Lineage};
@@ -299,7 +300,7 @@ fn write(folder: &Path, backup: Backup) -> Result<Saved, String> {
     let written = write_part(&part, backup).and_then(|()| {
         let summary = verify(&part).map_err(text)?;
         fs::rename(&part, &path).map_err(text)?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(text)?;
+        File::open(folder).and_then(|folder| sync_directory(&folder)).map_err(text)?;
         Ok(Saved { path, version, count: summary.count })
     });
     if written.is_err() {

@@ -21,6 +21,7 @@ use x509_parser::extensions::GeneralName;
 use super::pem::{self, DAY};
 use super::reload::File;
 use super::{PROVIDER, Source, random_hex, save};
+use crate::directory_sync::sync_directory;
 
 /// The lifetime of a certificate. Browsers reject much longer ones.
 pub(crate) const DAYS_DEFAULT: u64 = 365;
@@ -135,7 +136,8 @@ impl CertificateDirectory {
         let copy = copies.find(|copy| !copy.exists()).unwrap_or_default();
         fs::copy(self.file(name, "key"), &copy)?;
         self.notes.push(format!("{name}: its old key is kept as {}", copy.display()));
-        fs::File::open(&copy)?.sync_all().and_then(|()| fs::File::open(directory)?.sync_all())
+        fs::File::open(&copy)?.sync_all()?;
+        sync_directory(&fs::File::open(directory)?)
     }
 
     /// The CA that signs, with its certificate in PEM.

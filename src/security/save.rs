@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use crate::directory_sync::sync_directory;
+
 /// The mode of a new file that only its owner may read.
 pub(super) const PRIVATE: u32 = 0o600;
 /// The mode of a new file that anybody may read.
@@ -35,7 +37,7 @@ pub(super) fn replace(path: &Path, text: &str, new_mode: u32) -> Result<(), Stri
         file.as_file().set_permissions(Permissions::from_mode(old.map_or(new_mode, |old| old.mode())))?;
         file.as_file().sync_all()?;
         file.persist(&target)?;
-        File::open(&directory)?.sync_all()
+        sync_directory(&File::open(&directory)?)
     };
     write().map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

@@ -190,7 +190,7 @@ impl Directory {
 
     /// Makes the names of its files durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        fsync::all(&self.handle)
+        fsync::directory(&self.handle)
     }
 }
 

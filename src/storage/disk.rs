@@ -89,5 +89,5 @@ pub(crate) fn disk_space(folder: &Path) -> Option<DiskSpace> {
 
 /// A new file in a folder is durable only once the folder itself is synced.
 pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
-    fsync::all(&File::open(folder)?)
+    fsync::directory(&File::open(folder)?)
 }

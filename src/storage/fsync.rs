@@ -9,6 +9,8 @@ use std::path::Path;
 
 use rusqlite::Connection;
 
+use crate::directory_sync::sync_directory;
+
 /// The value of `PRAGMA synchronous` from which on SQLite syncs its write-ahead log at each commit.
 const SYNCHRONOUS_FULL: u8 = 2;
 
@@ -47,6 +49,11 @@ fn report(file: &File) -> io::Result<()> {
 /// [`File::sync_all`].
 pub(crate) fn all(file: &File) -> io::Result<()> {
     report(file).and_then(|()| file.sync_all())
+}
+
+/// [`sync_directory`].
+pub(super) fn directory(directory: &File) -> io::Result<()> {
+    report(directory).and_then(|()| sync_directory(directory))
 }
 
 /// [`File::sync_data`].

@@ -44,6 +44,7 @@ const COMPONENTS: &[Component] = &[
     component(0, "mode", None),
     component(0, "input", None),
     component(0, "migration", None),
+    component(0, "directory_sync", None),
     component(0, "units", None),
 ];
 
@@ -55,6 +56,7 @@ const NEIGHBOURS: &[(&str, &str)] = &[
     ("store", "input"),
     ("store", "migration"),
     ("security", "input"),
+    ("security", "directory_sync"),
 ];
 
 /// External crates that one module hides from all others, so that they can be replaced there.

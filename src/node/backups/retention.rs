@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{BackupFile, PART_SUFFIX, list, names};
+use crate::directory_sync::sync_directory;
 use crate::replication::backup::Lineage;
 use crate::store::Checksum;
 
@@ -173,7 +174,7 @@ fn write_record(directory: &Path, record: &Record) -> io::Result<()> {
         file.write_all(&serde_json::to_vec(&CheckedRecord::new(record.clone())?)?)?;
         file.sync_all()?;
         fs::rename(&part, directory.join(RECORD_NAME))?;
-        fs::File::open(directory)?.sync_all()
+        sync_directory(&fs::File::open(directory)?)
     });
     written.map_err(|error| {
         let _ = fs::remove_file(&part);

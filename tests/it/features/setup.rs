@@ -3,10 +3,16 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+use std::process::Command;
 
-use crate::support::command::quorate;
+use rustix::io::Errno;
+use rustix::process::Signal;
+
+use crate::support::command::{exit_code, quorate, run};
 use crate::support::durable::Durable;
 use crate::support::files::Folder;
+use crate::support::forgetful_disk::ForgetfulDisk;
+use crate::support::local::LocalCluster;
 use crate::support::members::Members;
 use crate::support::processes::{Process, until};
 
@@ -103,4 +109,47 @@ fn a_node_that_joins_under_a_name_in_use_blames_the_name() {
     members.nodes.iter_mut().for_each(Process::start);
     wait_message(&members.nodes[1], "rejects this node's NODE_ID: clone at");
     members.nodes[0].wait_for_log("cannot join with its NODE_ID");
+}
+
+/// Keeps out nodes and commands that fail in a shared folder of a virtual machine.
+#[test]
+fn a_file_system_that_cannot_fsync_a_directory_is_used() {
+    for error in [Errno::INVAL, Errno::NOTSUP] {
+        let mut durable = Durable::new(1, 1, &[("DURABILITY", "disk")]);
+        let mut members = Members::new(1, &[("SNAPSHOT_EVERY", "10")]);
+        let volume = Folder::new();
+        let nodes = durable.cluster.nodes.iter_mut().chain(&mut members.nodes);
+        let mut disks: Vec<ForgetfulDisk> = Vec::new();
+        for (nth, node) in nodes.enumerate() {
+            let shared = volume.file(&format!("shared{nth}"));
+            disks.push(ForgetfulDisk::under(node, &shared, &format!("notes{nth}")));
+            disks[nth].fail_directory_syncs(error);
+            node.set("DATA_DIR", shared.join("data").to_str().unwrap());
+        }
+
+        durable.start_all();
+        durable.leader().write("", "k", 1);
+        let member = &mut members.nodes[0];
+        let shared = volume.file("shared2");
+        member.set("BACKUP_DIR", shared.join("backups").to_str().unwrap());
+        member.set("BACKUP_EVERY", "1s");
+        member.start();
+        member.wait_ready();
+        until("a snapshot and a backup are written", || {
+            member.write_eventually("k", 1);
+            let health = member.health();
+            let is_saved = health["backup"]["version"].is_u64() && shared.join("data/snapshot").exists();
+            if is_saved { Ok(()) } else { Err(health.to_string()) }
+        });
+
+        let succeeds = |line: &str| {
+            let words: Vec<&str> = line.split(' ').collect();
+            let mut command = quorate(&words, &[("QUORATE_URL", &member.url())]);
+            disks[2].attach(command.current_dir(&shared));
+            command.output().unwrap().status.success()
+        };
+        assert!(succeeds("backup saved") && succeeds("token new --file tokens --name a --role read"));
+        disks[2].fail_directory_syncs(Errno::IO);
+        assert!(!succeeds("token new --file tokens --name b --role read"), "other errors still count");
+    }
 }

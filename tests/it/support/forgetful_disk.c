@@ -9,7 +9,8 @@
  *   DISK_CUT_AT   kill -9 in place of the change or sync of this number, counted from 1
  *
  * While a file named "fail" is in DISK_JOURNAL, syncs below DISK_FOLDER fail with EIO; while one named "hang" is there,
- * they do not end. A file named "slow" there says how many milliseconds more each of them takes.
+ * they do not end. A file named "slow" there says how many milliseconds more each of them takes. A file named "no-folders"
+ * there has the errno with which the syncs of folders fail.
  *
  * The notes are records in DISK_JOURNAL/notes, a line each; of a file's content, the bytes follow the line:
  *
@@ -158,13 +159,15 @@ int ftruncate64(int fd, off64_t length) {
 }
 int ftruncate(int fd, off_t length) { return ftruncate64(fd, length); }
 
-static void be_slow(void) {
+/* The number in this file of the journal, or 0. */
+static int number_in(const char *name) {
     char path[4096], text[16] = {0};
-    snprintf(path, sizeof path, "%s/slow", journal);
+    snprintf(path, sizeof path, "%s/%s", journal, name);
     int fd = REAL(open)(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) return;
-    if (read(fd, text, sizeof text - 1) > 0) usleep(atoi(text) * 1000);
+    if (fd < 0) return 0;
+    int number = read(fd, text, sizeof text - 1) > 0 ? atoi(text) : 0;
     close(fd);
+    return number;
 }
 
 static int sync_with(int fd, int (*real)(int)) {
@@ -173,7 +176,12 @@ static int sync_with(int fd, int (*real)(int)) {
     if (!is_watched_fd(fd, &stat)) return real(fd);
     snprintf(hang, sizeof hang, "%s/hang", journal);
     while (!access(hang, F_OK)) usleep(10000);
-    be_slow();
+    int slow_ms = number_in("slow"), folder_error = S_ISDIR(stat.st_mode) ? number_in("no-folders") : 0;
+    if (slow_ms) usleep(slow_ms * 1000);
+    if (folder_error) {
+        errno = folder_error;
+        return -1;
+    }
     snprintf(fail, sizeof fail, "%s/fail", journal);
     if (!access(fail, F_OK)) {
         errno = EIO;

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use rustix::io::Errno;
+
 use super::processes::Process;
 
 /// What a disk writes whole or not at all.
@@ -58,6 +60,17 @@ impl ForgetfulDisk {
     pub(crate) fn fail_syncs(&self, fail: bool) {
         let path = self.journal.join("fail");
         if fail { fs::write(path, []).unwrap() } else { fs::remove_file(path).unwrap() }
+    }
+
+    /// Lets the syncs of directories fail with this error.
+    pub(crate) fn fail_directory_syncs(&self, error: Errno) {
+        fs::write(self.journal.join("no-folders"), error.raw_os_error().to_string()).unwrap();
+    }
+
+    /// Puts a command on this disk too.
+    pub(crate) fn attach(&self, command: &mut Command) {
+        command.env("LD_PRELOAD", library());
+        command.env("DISK_FOLDER", &self.folder).env("DISK_JOURNAL", &self.journal);
     }
 
     /// Lets all syncs hang, or go on.

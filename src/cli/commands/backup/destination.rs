@@ -8,6 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use tempfile::NamedTempFile;
 
+use crate::directory_sync::sync_directory;
 use crate::store::backup::{BackupError, Verified, verify_stream};
 
 /// What the operator has named.
@@ -74,7 +75,7 @@ impl Destination {
     pub(super) fn deliver(&self, part: NamedTempFile) -> io::Result<()> {
         if let Destination::File(path) = self {
             part.persist(path)?;
-            return File::open(directory_of(path))?.sync_all();
+            return sync_directory(&File::open(directory_of(path))?);
         }
         let mut stream = self.open_stream()?;
         io::copy(&mut rewound(&part)?, &mut stream)?;
