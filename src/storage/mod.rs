@@ -63,7 +63,7 @@ pub use error::OpenError;
 pub use fsync::{DiskEvent, observe_disks};
 pub(crate) use high_water_mark::{DurableState, HighWaterMark};
 pub use open::Opened;
-pub(crate) use open::{Contents, create_folder, exists, lock, open, open_unchanged};
+pub(crate) use open::{Contents, create_folder, create_ignored_folder, exists, lock, open, open_unchanged};
 pub(crate) use records::{Facts, FoundedOn, Founding, Identity, LogPosition, LogRow, VoteRecord};
 pub(crate) use request::Done;
 use request::Request;

@@ -1,7 +1,7 @@
 //! Opens or creates a data folder: the lock, the checks, and the refusals.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,7 @@ use super::error::{Fault, OpenError, OtherMode};
 use super::layout::{LAYOUT, check_tables, create_tables};
 use super::node_state::NodeState;
 use super::writer::Writer;
-use super::{Database, Facts, HighWaterMark, Identity, STARTS, WRITE_START, database_file};
+use super::{Database, Facts, HighWaterMark, Identity, STARTS, WRITE_START, database_file, fsync};
 use crate::config::Synchronous;
 use crate::mode::Mode;
 use crate::store::NewerFormat;
@@ -200,11 +200,26 @@ pub(crate) fn lock(folder: &Path, name: &str) -> Result<File, OpenError> {
     }
 }
 
-/// Creates the directory, for its owner alone, if it is missing. Those above it get the usual mode, because others may share them.
+/// Creates a node's directory, for its owner alone, if it is missing.
 pub(crate) fn create_folder(folder: &Path) -> io::Result<()> {
+    create_ignored_folder(folder, 0o700)
+}
+
+/// Creates a directory that git ignores, if it is missing: a commit would publish its secrets, and a stash would
+/// take back acknowledged writes. Those above it get the usual mode and no `.gitignore`, because others may share
+/// them.
+pub(crate) fn create_ignored_folder(folder: &Path, mode: u32) -> io::Result<()> {
     let missing: Vec<&Path> = folder.ancestors().take_while(|folder| !folder.exists()).collect();
     folder.parent().map_or(Ok(()), fs::create_dir_all)?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let is_new = !folder.exists();
+    DirBuilder::new().recursive(true).mode(mode).create(folder)?;
+
+    if is_new {
+        let mut gitignore = private_file().create(true).truncate(true).open(folder.join(".gitignore"))?;
+        gitignore.write_all(b"*\n")?;
+        fsync::all(&gitignore)?;
+    }
+
     // The name of a new folder is durable only once the folder above it is synced.
     for above in missing.into_iter().filter_map(Path::parent) {
         sync_folder(if above.as_os_str().is_empty() { Path::new(".") } else { above })?;

@@ -153,3 +153,49 @@ fn a_file_system_that_cannot_fsync_a_directory_is_used() {
         assert!(!succeeds("token new --file tokens --name b --role read"), "other errors still count");
     }
 }
+
+/// The files that `git add --all` would take.
+fn untracked(tree: &Path) -> String {
+    let git = |args: &[&str]| {
+        let mut git = Command::new("git");
+        git.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+        let output = git.args(args).current_dir(tree).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    git(&["init"]);
+    git(&["ls-files", "--others", "--exclude-standard"])
+}
+
+/// Keeps out commits with the data, and a `.gitignore` that hides the user's own files.
+#[test]
+fn git_ignores_only_the_directories_that_a_node_creates() {
+    let mut durable = Durable::by_default(1, 1);
+    durable.start_all();
+    durable.folder.put("data/notes", b"");
+    assert_eq!(untracked(durable.folder.path()), "data/notes\n");
+
+    let members = Members::new(1, &[]);
+    fs::create_dir(members.folder().join("n0")).unwrap();
+    assert!(untracked(members.start().folder()).contains("n0/raft.sqlite\n"));
+}
+
+/// Keeps out a commit with the CA's key, and protected data that a start without `--tls` serves to everybody.
+#[test]
+fn a_secured_cluster_stays_secured_and_out_of_git() {
+    let tree = Folder::new();
+    let data = tree.file("data/cluster");
+    for flags in [&["--tls"][..], &[]] {
+        let args = [&["--followers", "1", "--data", data.to_str().unwrap()], flags].concat();
+        let mut cluster = LocalCluster::start(&args);
+        let ca = data.join("secrets/ca.pem");
+        let (code, _, said) =
+            run(&["get", "k", "--url", &cluster.nodes[0].1, "--ca", ca.to_str().unwrap()], &[]);
+        assert!(cluster.nodes[0].1.starts_with("https://") && code != 0 && said.contains("token"), "{said}");
+        cluster.signal(Signal::INT);
+        assert_eq!(exit_code(&mut cluster.child), 0);
+    }
+
+    tree.put("data/notes", b"");
+    assert_eq!(untracked(tree.path()), "data/notes\n");
+}

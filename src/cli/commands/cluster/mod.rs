@@ -22,6 +22,7 @@ use crate::cli::{CliError, print};
 use crate::config::{FOLLOWERS_MAX, format_duration, parse_duration};
 use crate::input::QuorumSize;
 use crate::mode::{Durability, Mode};
+use crate::storage::create_ignored_folder;
 
 use console::NodeCommand;
 pub(crate) use ignored::remark_ignored_settings;
@@ -65,7 +66,8 @@ pub(crate) struct ClusterArgs {
     /// mode: 9000, or those that the members of --data have]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept with the data
+    /// Secure it: TLS for clients and between nodes, and tokens. The CA and the tokens are kept with the data, in
+    /// secrets/. A directory that has secrets/ implies --tls
     #[arg(long)]
     tls: bool,
     /// Serve Consul's KV and session API too, as CONSUL_API=1
@@ -172,11 +174,12 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         held.check(&data, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
-    std::fs::create_dir_all(&data).map_err(|error| {
-        CliError::Failed(format!("cannot create {}: {error}; use --data DIR, or --temporary", data.display()))
-    })?;
-    if args.tls {
-        options.secrets = Some(Secrets::provide(&data.join("secrets")).map_err(CliError::Failed)?);
+    create(&data)?;
+    let secrets = data.join("secrets");
+    // Data that an earlier run has protected must not be served openly.
+    if args.tls || secrets.is_dir() {
+        create(&secrets)?;
+        options.secrets = Some(Secrets::provide(&secrets).map_err(CliError::Failed)?);
     }
     // Dropped half-way by a signal, the start kills what it has started.
     let mut cluster = tokio::select! {
@@ -199,6 +202,14 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         () = cluster.stop() => result,
         signal = signals.next() => Err(CliError::Failed(format!("{signal} again: the nodes were killed"))),
     }
+}
+
+/// Creates a directory of the cluster. It gets the usual mode, because other users' clients may need the CA.
+fn create(directory: &Path) -> Result<(), CliError> {
+    create_ignored_folder(directory, 0o777).map_err(|error| {
+        let directory = directory.display();
+        CliError::Failed(format!("cannot create {directory}: {error}; use --data DIR, or --temporary"))
+    })
 }
 
 /// Reports the nodes that end, and executes the commands on standard input. Returns when no node is left and no `start` is expected.
