@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::io::{self, Read};
 use std::rc::Rc;
 
-use crate::units::format_size;
+/// The allowance for what buffers read ahead, and for what is no record, such as a header.
+const SLACK_BYTES: usize = 64 << 10;
 
 /// The bytes that were read since the last record. Clones share the count.
 #[derive(Clone)]
@@ -36,10 +37,10 @@ pub(super) struct Bounded<R> {
 impl<R: Read> Read for Bounded<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let RecordBound { read, max } = &self.bound;
-        if read.get() > *max {
+        if read.get() > max.saturating_add(SLACK_BYTES) {
             return Err(io::Error::other(format!(
-                "one record has more than {}, the limit",
-                format_size(*max)
+                "one record has more than {max} bytes, far more than the cluster takes: remove it, or raise \
+                 MAX_BODY_BYTES"
             )));
         }
         self.input.read(buffer).inspect(|count| read.set(read.get() + count))

@@ -9,6 +9,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{BufRead, Read};
 
+use super::notes::LISTED_MAX;
 use super::{Record, Sink, string_value};
 
 /// More than any node takes. It keeps a quote that is never closed from filling the memory.
@@ -43,15 +44,21 @@ pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Resu
     }
     let mut lines = Lines { input, number: 0, ahead: VecDeque::new() };
     // A lone word may be part of a secret, so only its line is reported.
-    let (mut lone_lines, mut has_values) = (Vec::new(), false);
+    let mut lone_lines: Vec<String> = Vec::new();
+    let mut lone_count: usize = 0;
+    let mut has_values = false;
     while let Some(line) = lines.next()? {
+        sink.bound.end_record();
         if is_blank(&line) {
             continue;
         }
         let number = lines.number;
         let at_line = |problem: String| format!("{problem} at line {number}");
         if variable(&line).is_some() {
-            lone_lines.push(number.to_string());
+            lone_count += 1;
+            if lone_count <= LISTED_MAX {
+                lone_lines.push(number.to_string());
+            }
             continue;
         }
         let (key, rest) = assignment(&line)
@@ -74,8 +81,10 @@ pub(super) fn read(input: impl BufRead, name: &str, sink: &mut Sink<'_>) -> Resu
         if !has_values {
             return Err("no line has NAME=VALUE".into());
         }
-        sink.notes.left_out += lone_lines.len();
-        sink.notes.of_file.push(format!("{NO_VALUE}: {}", lone_lines.join(", ")));
+        sink.notes.left_out += lone_count;
+        let unlisted: usize = lone_count - lone_lines.len();
+        let more = if unlisted > 0 { format!(" and {unlisted} more") } else { String::new() };
+        sink.notes.of_file.push(format!("{NO_VALUE}: {}{more}", lone_lines.join(", ")));
     }
     Ok(())
 }

@@ -46,6 +46,7 @@ pub(super) fn read_listing(input: impl Read, sink: &mut Sink<'_>) -> Result<(), 
             let Some(record) = record_of(key, fields, Source::Listing, sink)? else { return Ok(()) };
             shows_expiry |= record.ttl.is_some();
             if !shows_expiry && is_lock(record.value.get()) {
+                sink.bound.end_record();
                 possible_locks.push(record);
                 return Ok(());
             }

@@ -6,7 +6,7 @@ use super::Extent;
 use crate::cli::output;
 
 /// Keys that a line lists, unless it is uncut.
-const LISTED_MAX: usize = 20;
+pub(super) const LISTED_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Notes {

@@ -23,9 +23,6 @@ const COMPARISON: &str = r#"{"key":"","version":18446744073709551615},"#;
 /// The body of `/write`.
 const WRITE: &str = r#"{"key":"","value":}"#;
 
-/// The limit of a record, unless the cluster takes larger values.
-const RECORD_BYTES_MAX: usize = 64 << 20;
-
 /// Characters of a key that an error shows.
 const SHOWN_CHARS_MAX: usize = 80;
 
@@ -73,7 +70,7 @@ impl Limits {
 
     /// The bytes that one record of a file may have. Escapes can make a value three times as long there.
     pub(in crate::cli) fn record_bytes(&self) -> usize {
-        RECORD_BYTES_MAX.max(self.body_bytes.saturating_add(self.key_bytes).saturating_mul(3))
+        self.body_bytes.saturating_add(self.key_bytes).saturating_mul(3)
     }
 
     /// Returns the bytes that the edit takes in a batch. One that no transaction can carry takes all of them.

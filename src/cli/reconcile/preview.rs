@@ -40,8 +40,8 @@ impl Preview {
         let mut rows = self.writes;
         rows.extend(deletes.iter().map(|key| (key.clone(), ('-', String::new()))));
 
-        // Values may be secrets, which must not end up in the log of a job.
-        let shows_values = io::stderr().is_terminal();
+        // Values may be secrets, which must not end up in the log of a job. Some CI systems give theirs a terminal.
+        let shows_values = io::stderr().is_terminal() && std::env::var_os("CI").is_none();
         list(rows.into_iter().map(|(key, (sign, values))| {
             if shows_values && !values.is_empty() {
                 format!("{sign} {:width$}  {values}", shown_key(&key))

@@ -18,6 +18,7 @@ use crate::support::consul;
 use crate::support::files::Folder;
 use crate::support::processes::{Client, Cluster, Process, TOKEN};
 use crate::support::proxy::Proxies;
+use crate::support::terminal::Terminal;
 
 /// Keeps out a second holder, and a copy of a lock that never ends.
 #[test]
@@ -167,4 +168,19 @@ fn an_interrupted_import_says_what_it_has_written() {
             is_complete.then_some("b")
         );
     }
+}
+
+/// Keeps out stored passwords in the log of a CI job that has a terminal.
+#[test]
+fn a_dry_run_shows_no_values_in_ci() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let node = &cluster.nodes[0];
+    node.write("", "password", "stored-secret");
+    let folder = Folder::new();
+    let file = folder.put("new.env", b"password=new-secret\nuser=app\n");
+    let dry_run = || quorate(&["import", &file, "--dry-run"], &[("QUORATE_URL", &node.url())]);
+
+    assert!(Terminal::run(&mut dry_run(), 80).wait_for("+ user").contains("stored-secret"));
+    let shown = Terminal::run(dry_run().env("CI", "true"), 80).wait_for("+ user");
+    assert!(shown.contains("~ password") && !shown.contains("secret"), "{shown}");
 }

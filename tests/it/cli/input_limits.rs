@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use super::bulk::done;
 use crate::support::processes::{Cluster, PROGRAM, Process};
+use crate::support::size;
 
 /// Runs the command with 512 MB of memory. Its input is `head`, `filler` that many times, and `tail`.
 fn run_capped(
@@ -29,8 +30,9 @@ fn run_capped(
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 
+/// Keeps out an abort on a record that no node would take anyway.
 #[test]
-fn a_record_has_64_mib_at_most() {
+fn a_record_is_limited_by_what_the_cluster_takes() {
     let cluster = Cluster::start(1, 1, &[]);
     let node = &cluster.nodes[0];
     let mebibyte = "x".repeat(1 << 20);
@@ -38,15 +40,30 @@ fn a_record_has_64_mib_at_most() {
 
     for (args, head, mebibytes) in [
         ("import -", r#"{"k":""#.to_owned(), 600),
+        ("import -", r#"{"key":"k","value_base64":""#.to_owned(), 60),
+        ("import - --format consul", r#"{"key":"k","value":""#.to_owned(), 60),
+        ("import -", "k=".to_owned(), 60),
         ("revert --all --backup -", "{\"quorate_export\":1}\n{\"key\":\"k\",\"value\":\"".to_owned(), 600),
-        ("revert --all --backup -", format!("{backup_head}\n{{\"key\":\"k\",\"version\":1,\"value\":\""), 65),
+        ("revert --all --backup -", format!("{backup_head}\n{{\"key\":\"k\",\"version\":1,\"value\":\""), 4),
     ] {
         let (code, said) = run_capped(node, args, &head, (&mebibyte, mebibytes), "\"}\n");
-        assert!(code == Some(2) && said.contains("one record has more than 64"), "{args}: {code:?} {said}");
+        assert!(code == Some(2) && said.contains("one record has more than"), "{args}: {code:?} {said}");
     }
 
-    let (code, said) = run_capped(node, "import -", r#"{"k":""#, (&mebibyte, 63), "\"}");
-    assert!(code == Some(2) && said.contains("MAX_BODY_BYTES"), "{code:?} {said}");
+    let (code, said) = run_capped(node, "import -", r#"{"k":""#, (&mebibyte, 3), "\"}");
+    assert!(code == Some(2) && said.contains("MAX_BODY_BYTES is 1MiB"), "{code:?} {said}");
+}
+
+/// Keeps out a list of their numbers that fills the memory.
+#[test]
+fn lines_with_only_a_name_are_counted() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let names = "A\n".repeat(1 << 19);
+    let mebibytes: usize = size(4, 60);
+
+    let (code, said) = run_capped(&cluster.nodes[0], "import -", "k=1\n", (&names, mebibytes), "");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains(&format!("20, 21 and {} more", (mebibytes << 19) - 20)), "{said}");
 }
 
 #[test]
@@ -58,7 +75,7 @@ fn the_other_fields_of_a_listing_or_a_dump_take_no_more_memory_than_a_record() {
         ("etcd", r#"{"kvs":[{"key":"aw==","value":"MQ=="}],"header":["#),
     ] {
         let args = format!("import - --format {format}");
-        let (code, said) = run_capped(&cluster.nodes[0], &args, head, (&arrays, 30), "[]]}");
+        let (code, said) = run_capped(&cluster.nodes[0], &args, head, (&arrays, 3), "[]]}");
         assert_eq!(code, Some(0), "{format}: {said}");
     }
 }

@@ -305,7 +305,8 @@ fn what_a_paste_or_a_slip_does_to_a_tree_is_named() {
         ("db:\n\u{a0}\u{a0}host: a", "line 2: a name begins with the space U+00A0"),
         ("\u{3000}db: 1", "U+3000"),
         ("{\"a\": {\"b\": 1,\n}}", "line 1: strict JSON allows no trailing comma"),
-        ("{\"a\": [1, ]}", "trailing comma"),
+        ("{\"a\": [1, ]}", "remove the comma. For YAML, add --format yaml"),
+        ("{a: 1}", "For YAML, add --format yaml"),
     ] {
         fails(node, &IMPORT, file, (2, cause));
     }

@@ -22,7 +22,9 @@ pub(in crate::cli) enum TreeError {
         "it is not one document of strict JSON, without comments or NaN: {0}. For YAML, add --format yaml"
     )]
     Json(#[from] serde_json::Error),
-    #[error("strict JSON allows no trailing comma before a closing bracket: remove the comma")]
+    #[error(
+        "strict JSON allows no trailing comma before a closing bracket: remove the comma. For YAML, add --format yaml"
+    )]
     TrailingComma,
     #[error("a name begins with the space U+{:04X}: indent with ordinary spaces, or put the name in quotes", u32::from(*.0))]
     OddSpace(char),
