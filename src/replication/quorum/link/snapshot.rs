@@ -24,10 +24,11 @@ use crate::replication::status::diagnosis::{diagnose, diagnose_refusal};
 use crate::store::{Checksum, Entry, Key, Store, Version};
 use crate::wire::{
     Addressee, CompactWriter, Header, HeldState, Membership, Pace, Payload, PeerError, PeerPath,
-    SnapshotPart, SnapshotReply, SnapshotRequest, decode, encode,
+    RefusalReason, SnapshotPart, SnapshotReply, SnapshotRequest, decode, encode,
 };
 
-/// Attempts to send one part of a snapshot before the snapshot is abandoned. Another one begins after a heartbeat interval.
+/// Attempts in a row that get no response before the snapshot is abandoned. Another one begins after a heartbeat
+/// interval.
 const SNAPSHOT_TRIES: usize = 5;
 
 /// Bytes of a page for a follower nearby. Clients wait while the leader reads and encodes a page: for a whole batch, milliseconds.
@@ -191,8 +192,8 @@ impl Link {
         Ok((count, checksum.finish()))
     }
 
-    /// Sends a part, and again if there is no answer: the same one, since it may have arrived. `pace` learns from it for
-    /// the parts to come.
+    /// Sends a part, and again if there is no response or the follower is unavailable: the same one, since it may
+    /// have arrived. `pace` learns from it for the parts to come.
     async fn send_part(
         &self,
         sending: &Sending,
@@ -207,8 +208,9 @@ impl Link {
             true => !self.is_over(&core.phase) && core.progress[self.index].is_sending(sending.snapshot),
             false => self.is_sending(core, sending.snapshot),
         };
-        let (mut tried, mut last_error) = (*pace, None);
-        for _ in 0..SNAPSHOT_TRIES {
+        let mut tried: Pace = *pace;
+        let mut silences: usize = 0;
+        loop {
             if !is_wanted(&self.shared.core.lock()) {
                 return Err("the link has changed");
             }
@@ -223,6 +225,12 @@ impl Link {
                     pace.answered(size, sent_at.elapsed());
                     return Ok(());
                 }
+                // A slow disk has to catch up. A new snapshot would give it all the same work again, for ever.
+                Err(PeerError::Refused(refusal)) if refusal.reason == RefusalReason::Unavailable => {
+                    silences = 0;
+                    self.snapshot_refused(&diagnose_refusal(&refusal));
+                    tokio::time::sleep(self.shared.settings.limits.heartbeat_interval).await;
+                }
                 Err(PeerError::Refused(refusal)) => {
                     if !self.handle_rejection(sending.header.to, &refusal) {
                         self.snapshot_refused(&diagnose_refusal(&refusal));
@@ -230,18 +238,19 @@ impl Link {
                     return Err("the follower rejected a part");
                 }
                 Err(error) => {
+                    silences += 1;
+                    if silences == SNAPSHOT_TRIES {
+                        self.snapshot_refused(&diagnose(&error));
+                        return Err("a part got no response");
+                    }
+
                     // This part is sent again at the same size, so it gets more time. Only later parts can be smaller.
                     tried.timed_out(1, size, Duration::ZERO);
                     pace.timed_out(entries, size, Duration::ZERO);
-                    last_error = Some(error);
                     tokio::time::sleep(RETRY_WAIT_MAX).await;
                 }
             }
         }
-        if let Some(error) = last_error {
-            self.snapshot_refused(&diagnose(&error));
-        }
-        Err("a part got no response")
     }
 
     /// Returns true if this snapshot is still wanted, and can arrive.
