@@ -1077,12 +1077,6 @@ impl Sim {
         }
         self.inner.lock().usurped = None;
         self.kill_leader(old).await;
-
-        let kept_out = self.inner.lock().leader.take_if(|leader| is_deposed(&leader.quorum.status()));
-        if let Some(kept_out) = kept_out {
-            self.kill_leader(kept_out).await;
-            self.start_leader();
-        }
     }
 
     /// Leaves `leader` with the followers that its successor can do without, and the successor with the others: neither
@@ -1306,10 +1300,7 @@ fn is_whole(status: &ClusterView) -> bool {
 }
 
 fn is_deposed(status: &ClusterView) -> bool {
-    status
-        .message
-        .as_ref()
-        .is_some_and(|message| ["has taken over", "stays out"].iter().any(|words| message.contains(words)))
+    status.message.as_ref().is_some_and(|message| message.contains("has taken over"))
 }
 
 /// The write that a value names. Its text must be the very one that was written.

@@ -9,6 +9,7 @@
 
 mod operated;
 mod site;
+mod starts;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -142,6 +142,7 @@ impl<'a> Recovery<'a> {
             }
         }
         self.answers.remove(&url);
+        self.rivals.remove(&url);
         Ok(vec![(url, true)])
     }
 

@@ -135,38 +135,32 @@ fn followers_that_were_given_up_are_not_served_although_they_are_a_quorum() {
     assert_eq!(value(durable.leader()), 2);
 }
 
+fn waits_for_leader(second: &Process, first: &Process) {
+    let cause: String = format!("the followers hear from another leader, {}", first.url());
+    until("it waits for the other leader", || {
+        let recovery: String = second.get("/health")?.body["recovery"].to_string();
+        if recovery.contains(&cause) { Ok(()) } else { Err(recovery) }
+    });
+}
+
 /// Shows Q31.
 #[test]
-fn a_second_leader_deposes_nobody_not_even_at_the_first_ones_restart() {
+fn a_second_leader_deposes_nobody_and_takes_over_once_the_first_has_stopped() {
     let mut durable = started(2, 1);
     durable.leader().write("", "k", 1);
     let epoch = durable.leader().health()["epoch"].take();
     assert!(epoch.is_string());
 
     let second = durable.cluster.add_leader(&[1, 2], 1);
-    durable.cluster.nodes[second].set("RECOVERY_WAIT", "200ms");
+    durable.cluster.nodes[second].set("RECOVERY_WAIT", "0");
     durable.cluster.restart(&[second]);
-    let assert_stays_out = |durable: &Durable| {
-        let rejected = until("it gives up", || match durable.cluster.nodes[second].get("/read?key=k")? {
-            response if response.body["reason"] == "deposed" => Ok(response),
-            response => Err(format!("{response:?}")),
-        });
-        assert!(rejected.body["message"].as_str().unwrap().contains(&durable.leader().url()), "{rejected:?}");
-    };
-    assert_stays_out(&durable);
+    waits_for_leader(&durable.cluster.nodes[second], durable.leader());
     durable.leader().write("", "k", 2);
     assert_eq!(durable.leader().health()["epoch"], epoch);
 
-    durable.cluster.kill(&[0]);
-    durable.cluster.restart(&[0]);
-    durable.leader().write_eventually("k", 3);
-    assert_stays_out(&durable);
-
-    // A leader that has just died is no obstacle, however short the wait.
-    durable.cluster.kill(&[0, second]);
-    durable.cluster.restart(&[second]);
+    durable.cluster.nodes[0].stop();
     durable.cluster.nodes[second].wait_ready();
-    assert_eq!(value(&durable.cluster.nodes[second]), 3);
+    assert_eq!(value(&durable.cluster.nodes[second]), 2);
 }
 
 /// The second leader starts in the long pause between two heartbeats of the first.
@@ -184,6 +178,6 @@ fn followers_judge_a_leaders_silence_by_its_own_interval() {
     let second = durable.cluster.add_leader(&[1], 1);
     durable.cluster.nodes[second].set("RECOVERY_WAIT", "0");
     durable.cluster.restart(&[second]);
-    durable.cluster.nodes[second].wait_for_log("stays out");
+    waits_for_leader(&durable.cluster.nodes[second], durable.leader());
     durable.leader().write("", "k", 1);
 }

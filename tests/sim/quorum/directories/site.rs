@@ -45,6 +45,8 @@ impl Leader {
 pub struct Site {
     pub rng: fastrand::Rng,
     pub network: Network<Replication>,
+    /// The time that a transaction takes at the followers that start from now on.
+    pub disk_latency: Duration,
     running: BTreeMap<PeerUrl, (Directory, Tasks)>,
     directories: Directory,
     folder: Folder,
@@ -68,7 +70,18 @@ impl Site {
         let network = Network::new(seed, tasks.clone());
         network.set_weather(Weather { delayed: rng.u32(..50), doubled: rng.u32(..50), ..Weather::default() });
         let (running, trace, folder) = (BTreeMap::new(), Vec::new(), Folder::new());
-        Site { rng, network, running, directories: 0, folder, tasks, started: Instant::now(), verbose, trace }
+        Site {
+            rng,
+            network,
+            disk_latency: Duration::from_millis(2),
+            running,
+            directories: 0,
+            folder,
+            tasks,
+            started: Instant::now(),
+            verbose,
+            trace,
+        }
     }
 
     pub fn trace(&mut self, line: &str) {
@@ -110,7 +123,8 @@ impl Site {
         self.trace(&format!("start {url} on directory {directory}"));
         let tasks = Tasks::new();
         let env = self.environment(url, &tasks);
-        let latency = Arc::new(|| Duration::from_millis(2));
+        let disk_latency: Duration = self.disk_latency;
+        let latency = Arc::new(move || disk_latency);
         let disk = Disk::Simulated(SimulatedDisk { latency, tasks: tasks.clone() });
         let settings = DiskSettings::new(self.folder.path().join(directory.to_string()), 1 << 30, disk);
         disk::power_on(&settings.directory, env.seed, &tasks);
