@@ -102,6 +102,9 @@ const IS_REVERTED: &str = "is_reverted";
 /// Set when the node joined a cluster instead of restoring a backup.
 const RESTORES_NOTHING: &str = "restores_nothing";
 
+/// The address of the member whose call has shown that this node's cluster is a second one. Empty means none.
+const DISPLACED_BY: &str = "displaced_by";
+
 /// Times that the folder was opened.
 const STARTS: &str = "starts";
 
@@ -224,22 +227,31 @@ impl Database {
 
     /// Records that the node votes in its cluster; on disk when it returns.
     pub(crate) async fn become_member(&self) -> io::Result<()> {
-        self.sync(|done| Request::Remember { what: WAS_MEMBER, done }).await
+        self.remember(WAS_MEMBER, "true").await
     }
 
     /// Records that the node was removed from its cluster; on disk when it returns.
     pub(crate) async fn be_removed(&self) -> io::Result<()> {
-        self.sync(|done| Request::Remember { what: WAS_REMOVED, done }).await
+        self.remember(WAS_REMOVED, "true").await
     }
 
     /// Records that the folder holds less than the node has acknowledged: it is never opened again. On disk when it returns.
     pub(crate) async fn condemn(&self) -> io::Result<()> {
-        self.sync(|done| Request::Remember { what: IS_REVERTED, done }).await
+        self.remember(IS_REVERTED, "true").await
     }
 
     /// Records that the node joins a cluster instead of restoring a backup; on disk when it returns.
     pub(crate) async fn restore_nothing(&self) -> io::Result<()> {
-        self.sync(|done| Request::Remember { what: RESTORES_NOTHING, done }).await
+        self.remember(RESTORES_NOTHING, "true").await
+    }
+
+    /// Records [`Identity::displaced_by`]; on disk when it returns.
+    pub(crate) async fn set_displaced_by(&self, member: Option<&str>) -> io::Result<()> {
+        self.remember(DISPLACED_BY, member.unwrap_or_default()).await
+    }
+
+    async fn remember(&self, what: &'static str, value: &str) -> io::Result<()> {
+        self.sync(|done| Request::Remember { what, value: value.to_owned(), done }).await
     }
 
     /// The entries of these indexes, as far as they are there, until they reach `bytes_max`: at least one, if there is one. A read

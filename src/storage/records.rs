@@ -57,6 +57,8 @@ pub struct Identity {
     pub restores_nothing: bool,
     /// It has learned that it was removed from there.
     pub was_removed: bool,
+    /// The address of another cluster's member that called this node after it had founded its own, empty.
+    pub displaced_by: Option<String>,
     /// It was found to hold less than the node has acknowledged.
     pub is_reverted: bool,
     /// Times that the folder was opened, this time included. This orders the node's announcements across restarts.

@@ -48,6 +48,7 @@ pub(super) enum Request {
     /// Something about the node itself that is true from now on.
     Remember {
         what: &'static str,
+        value: String,
         done: Done,
     },
     Read {

@@ -79,6 +79,7 @@ async fn what_was_written_is_there_after_reopening() {
             was_member: true,
             restores_nothing: false,
             was_removed: false,
+            displaced_by: None,
             is_reverted: false,
             start: 2,
             origin: None,

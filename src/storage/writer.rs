@@ -16,9 +16,9 @@ use super::node_state::NodeState;
 use super::records::{checksum, read_position};
 use super::request::{Done, Request};
 use super::{
-    Directory, DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED, Identity,
-    LogPosition, LogRow, MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM, RESTORED_FROM,
-    RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED, fsync,
+    DISPLACED_BY, Directory, DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED,
+    Identity, LogPosition, LogRow, MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM,
+    RESTORED_FROM, RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED, fsync,
 };
 use crate::config::Synchronous;
 use crate::mode::Mode;
@@ -181,6 +181,7 @@ impl Writer {
             was_member: is_true(WAS_MEMBER),
             restores_nothing: is_true(RESTORES_NOTHING),
             was_removed: is_true(WAS_REMOVED),
+            displaced_by: text(DISPLACED_BY).filter(|member| !member.is_empty()),
             is_reverted: is_true(IS_REVERTED),
             start: state.number(STARTS).unwrap_or_default().saturating_add(1),
             origin,
@@ -442,9 +443,9 @@ impl Writer {
                 waiting.push(done);
                 self.found(&founding);
             }
-            Request::Remember { what, done } => {
+            Request::Remember { what, value, done } => {
                 waiting.push(done);
-                self.state.put(what, true);
+                self.state.put(what, value);
             }
             Request::Truncate { after } => {
                 self.stats.lock().truncations += 1;

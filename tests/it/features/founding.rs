@@ -48,21 +48,51 @@ fn an_emptied_first_node_joins_the_cluster_that_calls_it() {
     assert_first_node_has_rejoined(&members);
 }
 
-#[test]
-fn a_late_call_stops_the_founder_of_an_empty_cluster() {
+/// The same cluster, after `n0` has founded another one, and has recorded the call of a member.
+fn after_a_late_call() -> Members {
     let mut members = after_the_first_node_is_lost();
     members.nodes[1..].iter().for_each(Process::freeze);
     members.restart(&[0]);
     members.nodes[0].wait_ready();
     members.nodes[1..].iter().for_each(Process::thaw);
+    members.nodes[0].wait_for_log("serves nothing");
+    members
+}
 
-    waits_for(&members, 0, &["serves nothing", "empty DATA_DIR and PEERS="]);
+fn assert_first_node_serves_nothing(members: &Members) {
+    waits_for(members, 0, &["serves nothing", "empty DATA_DIR and PEERS=", "BOOTSTRAP=1"]);
     let node = &members.nodes[0];
     let reads = ["/ready", "/read?key=k", "/read?key=k&consistency=linearizable", "/data"];
     let reads = reads.map(|target| node.get(target).unwrap());
     for answer in reads.into_iter().chain([node.try_write("", "k", [2])]) {
         assert_eq!((answer.status, &answer.body["reason"]), (503, &json!("no_cluster")), "{answer:?}");
     }
+}
+
+#[test]
+fn a_displaced_founder_keeps_its_own_cluster_after_one_start_with_bootstrap() {
+    let mut members: Members = after_a_late_call();
+    for bootstrap in ["1", "0"] {
+        members.kill(&[0]);
+        members.nodes[0].set("BOOTSTRAP", bootstrap);
+        members.restart(&[0]);
+        members.nodes[0].write_eventually("own", [1]);
+    }
+}
+
+/// Keeps out a second cluster after one restart, which responds with 404 for stored keys.
+/// Shows R41.
+#[test]
+fn a_late_call_stops_the_founder_of_an_empty_cluster_until_it_is_emptied() {
+    let mut members: Members = after_a_late_call();
+    assert_first_node_serves_nothing(&members);
+
+    // Nobody calls it now, so only its directory knows.
+    members.nodes[1..].iter().for_each(Process::freeze);
+    members.kill(&[0]);
+    members.restart(&[0]);
+    assert_first_node_serves_nothing(&members);
+    members.nodes[1..].iter().for_each(Process::thaw);
 
     members.kill(&[0]);
     std::fs::remove_dir_all(members.folder().join("n0")).unwrap();

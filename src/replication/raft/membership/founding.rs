@@ -9,7 +9,11 @@
 //!      ▼ a call               ▼ a node joins
 //!  Invited: joins           Settled: such calls are just rejected
 //! ```
+//!
+//! A displaced node records that in its directory, or a restart would make it a second cluster.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -17,6 +21,7 @@ use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::form;
+use super::status::displaced_message;
 use crate::replication::raft::cluster::{Cluster, poll_until};
 use crate::replication::raft::network::peers::{Founding, Peers, StopReason};
 use crate::storage::Database;
@@ -30,7 +35,7 @@ const REQUEST_WAIT: Duration = Duration::from_secs(4);
 /// not listen.
 pub(super) async fn found_unless_invited(cluster: &Cluster, database: &Database) {
     let peers = &cluster.peers;
-    if peers.status().founding == Founding::Settled {
+    if !matches!(peers.status().founding, Founding::Listening | Founding::Invited) {
         return;
     }
     sleep(LISTENING_TIME).await;
@@ -47,6 +52,30 @@ pub(super) async fn found_unless_invited(cluster: &Cluster, database: &Database)
         peers.stop_because(StopReason { text, is_for_good: false });
     }
     peers.update_status(|status| status.is_forming = false);
+}
+
+/// Records in the directory that this node is displaced, once it is.
+pub(in super::super) async fn record_displacement(peers: Arc<Peers>, database: Arc<Database>) {
+    let by: String = peers.displaced_by().await;
+    // An error has stopped the database, and that stops the node.
+    let _ = database.set_displaced_by(Some(&by)).await;
+    tracing::error!("{}", displaced_message(&by));
+}
+
+/// Keeps a node displaced that the member at `by` has displaced in an earlier run, unless it has `BOOTSTRAP=1`.
+pub(in super::super) async fn resume_displacement(
+    cluster: &Cluster,
+    database: &Database,
+    by: String,
+) -> io::Result<()> {
+    if cluster.settings.member.bootstrap {
+        tracing::warn!(
+            "BOOTSTRAP=1: this node keeps its own cluster, although the member at {by} has called it"
+        );
+        return database.set_displaced_by(None).await;
+    }
+    cluster.peers.update_status(|status| status.founding = Founding::Displaced { by });
+    Ok(())
 }
 
 /// The wait of a request until this node has founded its cluster, if it is about to. `/health` returns 200 at once,

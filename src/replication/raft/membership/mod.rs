@@ -56,7 +56,7 @@ pub(crate) mod transfer;
 mod upkeep;
 
 pub(super) use admission::Admission;
-pub(super) use founding::wait_for_founding;
+pub(super) use founding::{record_displacement, resume_displacement, wait_for_founding};
 pub(super) use joining::{check_still_member, join};
 pub(super) use operator::{add_member, member_to_change, remove_member};
 pub(super) use status::{check_complete, check_replacement, check_status};

@@ -15,11 +15,7 @@ pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {
     check_not_removed(peers)?;
     let MembershipStatus { founding, waits_for, .. } = peers.status();
     let message = match founding {
-        Founding::Displaced { by } => format!(
-            "this node started empty and founded a cluster, but the member at {by} calls it as one of another \
-             cluster, so it serves nothing. To join that cluster, start it with an empty DATA_DIR and PEERS={by}. To \
-             keep its own, start it again as it is"
-        ),
+        Founding::Displaced { by } => displaced_message(&by),
         Founding::Listening | Founding::Alone => {
             format!("{NO_CLUSTER}: it founds one, unless a member calls it within a second of its start")
         }
@@ -33,6 +29,15 @@ pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {
         }
     };
     Err(Unavailable::new(Reason::NoCluster, message))
+}
+
+/// Why a node that the member at `by` has displaced serves nothing, and what to do.
+pub(super) fn displaced_message(by: &str) -> String {
+    format!(
+        "this node started empty and founded a cluster, but the member at {by} has called it as one of another \
+         cluster, so it serves nothing. To join that cluster, start it with an empty DATA_DIR and PEERS={by}. To \
+         keep its own, start it once with BOOTSTRAP=1"
+    )
 }
 
 /// Refuses on a node that has never caught up with its cluster, or that a majority contradicts: any key may be missing or wrong.

@@ -6,7 +6,7 @@
 //! | `watches` | hands changes to those who watch |
 //! | `expiry` | deletes keys whose time to live is over, while this member leads |
 //! | `ages` | saves and exchanges the ages of those keys |
-//! | `timing`, `introductions`, `addresses`, `join`, `event log`, `restart`, `failover`, `slow elections`, `disk watch`, `mute`, `takeover`, `compaction`, `snapshot repair` | [`spawn_background`] |
+//! | `timing`, `introductions`, `addresses`, `join`, `displacement`, `event log`, `restart`, `failover`, `slow elections`, `disk watch`, `mute`, `takeover`, `compaction`, `snapshot repair` | [`spawn_background`] |
 //! | `raft` | waits for the end of the node, or for what ends it, and closes the database ([`run_until_stopped`]) |
 
 use std::sync::Arc;
@@ -38,7 +38,9 @@ use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::cluster::{Cluster, roles};
 use crate::replication::raft::membership::bootstrap::{form, may_found};
 use crate::replication::raft::membership::transfer::resign;
-use crate::replication::raft::membership::{Admission, join, replicas, track_addresses};
+use crate::replication::raft::membership::{
+    Admission, join, record_displacement, replicas, resume_displacement, track_addresses,
+};
 use crate::replication::raft::network::addresses::{Sender, Start};
 use crate::replication::raft::network::message::Willing;
 use crate::replication::raft::network::peers::{Founding, OwnNode, Peers};
@@ -184,6 +186,9 @@ pub(crate) async fn start(
     let cluster = Arc::new(Cluster::new(settings, core.clone(), roles, peers.clone(), database.clone()));
     replicas::start(&cluster).await.map_err(failed)?;
     find_cluster(&cluster, &database).await.map_err(failed)?;
+    if let Some(by) = identity.displaced_by {
+        resume_displacement(&cluster, &database, by).await.map_err(|error| failed(error.to_string()))?;
+    }
     check_sole_voter(&cluster).await.map_err(failed)?;
 
     let reads = Reads::start(cluster.clone(), &env.tasks);
@@ -354,11 +359,12 @@ fn spawn_background(shared: &MemberShared, tasks: &Tasks) {
     let (cluster, database) = (&shared.cluster, &shared.database);
     let (reads, reader, log) = (shared.reads.clone(), shared.reader.clone(), shared.log.clone());
     let (introductions, url) = (cluster.peers.clone(), cluster.peers.at.url.to_string());
-    let background: [(&'static str, BoxFuture<'static, ()>); 13] = [
+    let background: [(&'static str, BoxFuture<'static, ()>); 14] = [
         ("timing", Box::pin(warn_of_timing(cluster.clone(), database.clone()))),
         ("introductions", Box::pin(async move { introductions.verify_senders().await })),
         ("addresses", Box::pin(track_addresses(cluster.clone()))),
         ("join", Box::pin(join(cluster.clone(), database.clone(), url))),
+        ("displacement", Box::pin(record_displacement(cluster.peers.clone(), database.clone()))),
         ("event log", Box::pin(event_log::run(cluster.clone()))),
         ("restart", Box::pin(become_current(cluster.clone(), reads, reader))),
         ("failover", Box::pin(failover::run(cluster.clone()))),

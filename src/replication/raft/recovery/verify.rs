@@ -120,6 +120,7 @@ mod tests {
             was_member: true,
             restores_nothing: false,
             was_removed: false,
+            displaced_by: None,
             is_reverted: false,
             start: 1,
             origin: None,

@@ -16,7 +16,7 @@ pub(crate) enum Founding {
     /// This process has founded the cluster, empty, and is its only member.
     Alone,
     /// It was alone when the member at this address called.
-    Displaced { by: PeerUrl },
+    Displaced { by: String },
 }
 
 impl Founding {
@@ -32,6 +32,16 @@ impl Peers {
         let status = self.status.read();
         matches!(status.founding, Founding::Listening | Founding::Alone)
             && !(status.was_member && self.is_current())
+    }
+
+    /// Completes with the caller's address once this node is displaced. Only one task may wait.
+    pub(crate) async fn displaced_by(&self) -> String {
+        loop {
+            if let Founding::Displaced { by } = self.status().founding {
+                return by;
+            }
+            self.is_displaced.notified().await;
+        }
     }
 
     /// Records that this node's cluster has other members.
@@ -50,10 +60,8 @@ impl Peers {
                 (status.founding, status.invited_by) = (Founding::Invited, Some(url.to_string()));
             }
             Founding::Alone => {
-                tracing::error!(
-                    "the member at {url} calls this node as one of its cluster: it serves no more"
-                );
-                status.founding = Founding::Displaced { by: url.clone() };
+                status.founding = Founding::Displaced { by: url.to_string() };
+                self.is_displaced.notify_one();
             }
             Founding::Settled | Founding::Displaced { .. } => {}
         }

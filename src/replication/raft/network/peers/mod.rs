@@ -96,6 +96,8 @@ pub(crate) struct Peers {
     unverified: Mutex<BTreeMap<StorageId, Sender>>,
     /// Notifies that there is one more of them.
     has_unverified: Notify,
+    /// Notifies that the status has become [`Founding::Displaced`].
+    is_displaced: Notify,
     /// Why this node must stop, once it must.
     stop_reason: watch::Sender<Option<StopReason>>,
     /// The nodes of other clusters that this one has heard of, by their addresses.
@@ -201,6 +203,7 @@ impl Peers {
             muted_term: AtomicU64::new(0),
             unverified: Mutex::default(),
             has_unverified: Notify::new(),
+            is_displaced: Notify::new(),
             stop_reason: watch::Sender::new(None),
         }
     }
