@@ -112,6 +112,9 @@ impl Leader {
         if durability == Durability::Memory || self.disks_up(core) >= quorum {
             return Ok(());
         }
+        // In a plain outage, advice about disks would mislead.
+        self.check_followers(core, quorum)?;
+
         let message = format!(
             "{} of {} followers are up and have a disk, durability=disk needs {quorum}: nothing was stored. Followers with \
              DATA_DIR=:memory: need DURABILITY=memory at the leader; or give them a directory",

@@ -53,6 +53,18 @@ async fn a_disk_write_and_a_disk_rejection_wait_for_the_syncs() {
     assert_eq!(written.map(|written| (written.version, written.acks)), Ok((2, 2)));
 }
 
+/// Keeps out the advice to give up durability, from a compare-and-swap that fails while followers are down.
+#[tokio::test(start_paused = true)]
+async fn a_plain_outage_gets_no_advice_about_disks() {
+    let shared: Arc<Leader> = with_disks(100);
+    (1..3).for_each(|link| _ = shared.core.lock().progress[link].went_down());
+
+    let on_disk: WriteOptions = WriteOptions { durability: Durability::Disk, ..WriteOptions::OWN };
+    let swap: Operation = Operation { if_version: Some(7), ..put("a", Some("1")) };
+    let Err(WriteFailure::Refused(why)) = shared.write(swap, on_disk).await else { panic!("not rejected") };
+    assert!(why.message.starts_with("1 of 3 followers are up and in sync, 2 are needed"), "{why:?}");
+}
+
 /// Keeps out a `disk` write that waits for the delays of unrelated ones, and one that leaves an acknowledged
 /// `memory` write unsaved.
 /// Shows Q21.
