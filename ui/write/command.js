@@ -50,7 +50,7 @@ function showRequest() {
 
 /** @type {(op: string, reply: import("../core/api.js").Reply) => string} */
 function describe(op, { status, json }) {
-  if (status === 0 && op !== "read") return `${json.message} Read the key to find out.`;
+  if (status === 0 && op !== "read") return `${json.message} If a linearizable read shows the change, it is stored.`;
   if (status !== 200 || !json.node_id) return json.message;
   if (op === "read") return `${json.node_id} returned version ${count(json.version)} of this key.`;
   const order = json.acks > 1 ? " They acknowledged in this order:" : "";
