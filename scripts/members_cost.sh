@@ -71,7 +71,7 @@ measure() {
   done
   await has_members "$leader" "$1" "$2"
   "$program" bench --mode raft --leader "$leader" --quorums $(($1 / 2)) --writers 64 --duration 1s --warmup 1000 --repeats 1 \
-    --json "$run/bench.json" >/dev/null
+    --ordinary-keys --json "$run/bench.json" >/dev/null
   # A node that ignores VOTER would be promoted by now.
   await has_members "$leader" "$1" "$2"
   jq --argjson size "[$1, $2]" '.quorums[0] | { $size, writes_per_s } + (.repeats[0] | { p50_us, p99_us })' "$run/bench.json" \

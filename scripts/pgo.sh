@@ -46,7 +46,7 @@ request() {
 crowd() { request --parallel --parallel-immediate --parallel-max 32 "$@"; }
 
 # load DURATION BENCH_OPTION…
-load() { quorate bench --leader "$leader" --repeats 1 --duration "$@"; }
+load() { quorate bench --leader "$leader" --ordinary-keys --repeats 1 --duration "$@"; }
 
 # On a busy machine, another member may have been elected.
 load_raft() {

@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::compare::{Cursor, StoreComparison};
 use super::health;
 use super::settings::Settings;
+use crate::store::is_internal_name;
 use crate::wire::{DataPage, HttpClient, PeerUrl};
 
 /// Between two looks at the versions.
@@ -160,13 +161,32 @@ async fn version(client: &HttpClient, node: &PeerUrl) -> Result<u64, String> {
 }
 
 async fn compare(client: &HttpClient, settings: &Settings, scope: Scope) -> Result<StoreComparison, String> {
-    let (prefix, limit) = match (scope, page_entries(settings.value_bytes)) {
-        (Scope::Store, limit) => (None, limit),
-        (Scope::Sample(keys), limit) => (Some(&*settings.key_prefix), (keys as usize).clamp(1, limit)),
+    let mut comparison: StoreComparison = StoreComparison::default();
+    let is_whole: bool = matches!(scope, Scope::Store);
+    if is_whole {
+        compare_listing(client, settings, scope, None, &mut comparison).await?;
+    }
+    // A listing has probes only if it asks for them.
+    if !is_whole || is_internal_name(&settings.key_prefix) {
+        compare_listing(client, settings, scope, Some(&settings.key_prefix), &mut comparison).await?;
+    }
+    Ok(comparison)
+}
+
+/// Adds the keys that begin with `prefix` to `comparison`.
+async fn compare_listing(
+    client: &HttpClient,
+    settings: &Settings,
+    scope: Scope,
+    prefix: Option<&str>,
+    comparison: &mut StoreComparison,
+) -> Result<(), String> {
+    let limit: usize = match scope {
+        Scope::Store => page_entries(settings.value_bytes),
+        Scope::Sample(keys) => (keys as usize).clamp(1, page_entries(settings.value_bytes)),
     };
     let nodes: Vec<&PeerUrl> = std::iter::once(&settings.leader).chain(&settings.followers).collect();
     let mut cursors: Vec<Cursor> = nodes.iter().map(|node| Cursor::new(node.to_string())).collect();
-    let mut comparison = StoreComparison::default();
     while !comparison.advance(&mut cursors) {
         let pages = cursors.iter_mut().zip(&nodes).map(async |(cursor, node)| match cursor.wants() {
             Some(after) => {
@@ -178,7 +198,7 @@ async fn compare(client: &HttpClient, settings: &Settings, scope: Scope) -> Resu
         });
         join_all(pages).await.into_iter().collect::<Result<(), String>>()?;
     }
-    Ok(comparison)
+    Ok(())
 }
 
 async fn fetch(

@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::address::PeerUrl;
+use crate::store::{is_internal_name, shows_records};
 
 /// The reply to a write.
 #[derive(Clone, Copy)]
@@ -142,13 +143,15 @@ impl Fake {
         let parameter = |name: &str| {
             line.split(['?', '&', ' '])
                 .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
-                .map(str::to_owned)
+                .map(|value| value.replace("%2F", "/"))
         };
         let limit: usize = parameter("limit").unwrap().parse().unwrap();
         let after = parameter("after");
         let prefix = parameter("prefix").unwrap_or_default();
         let mut store = self.stores[node].lock();
-        let matching = store.data.iter().filter(|(key, _)| key.starts_with(&prefix));
+        let is_listed =
+            |key: &str| key.starts_with(&prefix) && (!is_internal_name(key) || shows_records(&prefix));
+        let matching = store.data.iter().filter(|(key, _)| is_listed(key));
         let rest: Vec<_> =
             matching.filter(|(key, _)| after.as_ref().is_none_or(|after| *key > after)).collect();
         let page: serde_json::Map<_, _> =

@@ -135,6 +135,13 @@ impl Draft<'_> {
         self.updated(stored, limit, |key, held| key.starts_with(prefix) && held.is_listed(key))
     }
 
+    /// The first `limit` keys that begin with `prefix`, including those that listings leave out.
+    pub(in crate::store) fn live_keys(&self, prefix: &str, limit: usize) -> Vec<Key> {
+        let stored = self.store.page(prefix, None, limit.saturating_add(self.changed.len()));
+        let stored: Vec<Key> = stored.into_iter().map(|entry| entry.key).collect();
+        self.updated(stored, limit, |key, held| key.starts_with(prefix) && !held.change.is_delete())
+    }
+
     /// The first `limit` keys that a session holds.
     pub(in crate::store) fn held_by(&self, id: SessionId, limit: usize) -> Vec<Key> {
         let stored = self.store.index.read().holders.keys(id).take(limit + self.changed.len()).collect();

@@ -12,7 +12,7 @@ use super::increment::Increment;
 use super::kept::KeptKeys;
 use super::{Comparison, Expected, PART_OVERHEAD_BYTES, Transaction, TransactionOp};
 use crate::store::consul::{self, Op, Report, Session, SessionEnd, SessionId};
-use crate::store::{Change, Draft, Key, RetryKey, json_len};
+use crate::store::{Change, Draft, Key, PROBE_PREFIX, RetryKey, json_len};
 
 /// Bytes that a deleted key adds to a message beside its name, at most: its entry, and its result in an idempotency record.
 const DELETE_OVERHEAD_BYTES: usize = 82;
@@ -139,7 +139,12 @@ impl Transaction {
 
 fn keys_to_delete(draft: &Draft<'_>, prefix: &str, limits: GroupLimits<'_>) -> Result<Vec<Key>, String> {
     let count_max = (limits.body_bytes / DELETE_RESULT_BYTES).min(limits.keys).min(PREFIX_KEYS_MAX);
-    let keys = draft.listed_keys(prefix, count_max + 1);
+    // Clients may write probes, so they may delete them too, but only by asking for them.
+    let keys: Vec<Key> = if prefix.starts_with(PROBE_PREFIX) {
+        draft.live_keys(prefix, count_max + 1)
+    } else {
+        draft.listed_keys(prefix, count_max + 1)
+    };
     let mut bytes = 0;
     let is_within = |key: &&Key| {
         bytes += json_len(key) + DELETE_OVERHEAD_BYTES;
@@ -191,6 +196,7 @@ mod tests {
         assert_eq!(deleted(&store, "a/", UNLIMITED).unwrap(), ["a/\"3", "a/1"]);
         assert_eq!(deleted(&store, "a/\"", UNLIMITED).unwrap(), ["a/\"3"]);
         assert_eq!(deleted(&store, "_quorate/", UNLIMITED).unwrap(), ["_quorate/retry/legacy"]);
+        assert_eq!(deleted(&store, "_quorate/probe/", UNLIMITED).unwrap(), ["_quorate/probe/1"]);
         assert_eq!(deleted(&store, "", UNLIMITED).unwrap().len(), 5);
     }
 

@@ -475,12 +475,13 @@ fn an_interrupted_bench_writes_a_report_only_if_it_has_measured_a_quorum() {
         let more = ["--writes", writes, "--leader", &cluster.nodes[0].1];
         let mut command = quorate(&Vec::from_iter(line.chain(more)), &[]);
         command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut states = HashSet::from([cluster.ask(0, &["data"]).1]);
+        let probes = || cluster.ask(0, &["data", "--prefix", "_quorate/probe/"]).1;
+        let mut states = HashSet::from([probes()]);
         let mut bench = command.spawn().unwrap();
 
         // By the second write, a turn of one write is complete.
         let has_written_twice = wait_until(|| {
-            states.insert(cluster.ask(0, &["data"]).1);
+            states.insert(probes());
             states.len() > 2
         });
         kill_process(pid_of(bench.id()), Signal::TERM).unwrap();
@@ -493,20 +494,31 @@ fn an_interrupted_bench_writes_a_report_only_if_it_has_measured_a_quorum() {
     }
 }
 
-/// Keeps out a bench that overwrites a user's key `bench-0`, and one that has no ideal for a running cluster.
+/// Keeps out a bench that overwrites a user's key `bench-0`, one that fills the key history, and one that has no
+/// ideal for a running cluster.
 #[test]
 fn a_bench_of_a_running_cluster_leaves_its_keys_as_they_were() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("results.json");
     let cluster = LocalCluster::start(&["--followers", "1", "--min-delay", "0.3ms"]);
     assert!(wait_until(|| cluster.ask(0, &["put", "bench-0", "7"]).0 == 0));
+    let state = || {
+        [&["data", "--prefix", "_quorate/probe/"][..], &["history"]].map(|args| {
+            let (code, stdout, stderr) = cluster.ask(0, args);
+            assert_eq!(code, 0, "{args:?}: {stderr}");
+            stdout.lines().count()
+        })
+    };
+    let lines_before: [usize; 2] = state();
     let before = cluster.ask(0, &["data"]).1;
     let bench = "bench --keys 1 --writes 20 --warmup 1 --writers 1 --repeats 1".split(' ');
     let more = ["--leader", &cluster.nodes[0].1, "--json", json.to_str().unwrap()];
     let (code, _, stderr) = run(&Vec::from_iter(bench.chain(more)), &[]);
     assert_eq!((code, cluster.ask(0, &["data"]).1), (0, before), "{stderr}");
+    assert_eq!(state(), lines_before);
     let results: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
     assert!(stderr.contains(results["settings"]["key_prefix"].as_str().unwrap()), "{stderr}");
+    assert_eq!(results["quorums"][0]["convergence"]["keys"], 2, "its own key is compared too");
     assert_eq!(results["quorums"][0]["ideal"]["mean_us"].as_f64().map(f64::round), Some(650.0));
 }
 

@@ -85,6 +85,9 @@ pub(crate) struct BenchArgs {
     /// That cluster's followers, as they are reached from here [default: as the leader knows them]
     #[arg(long, value_name = "URL,…", value_delimiter = ',', value_parser = parse_node, requires = "leader")]
     pub followers: Vec<(PeerUrl, Option<bool>)>,
+    /// Write keys such as bench-3fa9c1-7, which enter that cluster's key history and push older changes out of it
+    #[arg(long, requires = "leader")]
+    pub ordinary_keys: bool,
     /// Followers of its own cluster [default: 5]
     #[arg(long, value_name = "N", value_parser = count(1, MAX_FOLLOWERS), conflicts_with = "leader")]
     pub follower_count: Option<u64>,

@@ -155,7 +155,7 @@ async fn measure_all(
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| shown(&word.to_string_lossy())).collect();
     let mut settings = args.settings(plan, nodes);
     if !settings.is_own_cluster {
-        settings.key_prefix = running::key_prefix();
+        settings.key_prefix = running::key_prefix(args.ordinary_keys);
         if settings.delay.is_none() {
             settings.delay = running::delays(&client, &settings.leader).await;
         }

@@ -13,7 +13,7 @@ use crate::cli::bulk::{Session, keys, progress, stopped_midway};
 use crate::cli::output::print;
 use crate::cli::process::interrupt::{self, Progress};
 use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target, parse};
-use crate::store::{Change, Transaction, TransactionOp, is_internal_name};
+use crate::store::{Change, PROBE_PREFIX, Transaction, TransactionOp, is_internal_name};
 use crate::wire::DataPage;
 
 /// Keys of the first transaction, and the default of `TXN_OPS_MAX`.
@@ -85,7 +85,8 @@ impl Deletion<'_> {
         let (mut after, mut page) = (None, self.list(prefix, None).await?);
         loop {
             // The atomic delete knows which of these are a client's.
-            let keys = Vec::from_iter(page.data.into_keys().filter(|key| !is_internal_name(key)));
+            let is_meant = |key: &String| !is_internal_name(key) || prefix.starts_with(PROBE_PREFIX);
+            let keys = Vec::from_iter(page.data.into_keys().filter(is_meant));
             let deleting = self.delete_keys(keys, &mut part_keys);
             after = page.next.filter(|next| Some(next) > after.as_ref());
             let Some(after) = &after else { return deleting.await };

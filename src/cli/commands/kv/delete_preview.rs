@@ -7,7 +7,7 @@ use crate::cli::bulk::{Session, keys};
 use crate::cli::output::{self, print, shown_key};
 use crate::cli::reconcile::{Row, listing};
 use crate::cli::remote::{NodeRequest, Target};
-use crate::store::{Value, shows_records};
+use crate::store::{PROBE_PREFIX, Value, shows_records};
 use crate::wire::DataPage;
 
 /// Keys that are listed at a time, with their values: only those tell a lock or a session.
@@ -42,7 +42,7 @@ pub(super) async fn preview(prefix: &str, target: &Target) -> Result<(), CliErro
 /// The keys that a delete of `prefix` takes, each with its holder.
 async fn list(session: &Session, prefix: &str) -> Result<Vec<(String, Option<&'static str>)>, CliError> {
     // A listing of `_quorate…` would add the node's own records, which stay.
-    let asked = if shows_records(prefix) { "_" } else { prefix };
+    let asked = if shows_records(prefix) && !prefix.starts_with(PROBE_PREFIX) { "_" } else { prefix };
     let mut listed = Vec::new();
     let mut after = None;
     loop {
