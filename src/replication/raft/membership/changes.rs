@@ -157,7 +157,14 @@ async fn change(
         })
         .await;
         match changed.map_err(|_| failed(format!("it is not committed within {CHANGE_TIMEOUT:?}")))? {
-            Ok(_) => return Ok(()),
+            Ok(response) => {
+                // Callers go by the metrics, and on another thread openraft may respond before it updates them.
+                let mut metrics = cluster.core.metrics();
+                let shown = metrics
+                    .wait_until(|metrics| *metrics.membership_config.log_id() >= Some(response.log_id));
+                _ = timeout_at(deadline, shown).await;
+                return Ok(());
+            }
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
                 // Another change may have begun since the wait above, because operators' requests run in tasks of their own.
                 let is_too_early = matches!(
