@@ -297,6 +297,7 @@ async fn start_raft(
         disk: raft::Disk::Threads,
         tasks: tasks.clone(),
         seed: fastrand::u64(..),
+        unix_ms: Arc::new(unix_ms),
         observer: context.observer.clone(),
     };
     let settings = raft::Settings {

@@ -38,8 +38,8 @@
 //! openraft starts its own tasks: its core, the state machine's worker, timers, and for each member one for replication and one
 //! for heartbeats. reqwest starts one for each of its connections.
 //!
-//! A quorum-mode follower has only `watches`, `watch contact` and `hash check`, with a disk also `disk` for its journal and
-//! checkpoints, and otherwise acts in the requests that it receives.
+//! A quorum-mode follower has only `watches`, `watch contact` and `hash check`, with a disk also `disk` for its journal,
+//! checkpoints and ages, and otherwise acts in the requests that it receives.
 //!
 //! Blocking work has threads: `database` owns the SQLite connection and the high-water mark, `log` writes the log, `storage`
 //! inspects the data directory for `/metrics`, `resolver` looks a name up, `old store` drops a follower's replaced store, and

@@ -119,6 +119,16 @@ impl Expirations {
         self.has_keys().then(|| self.0.deadlines.lock().graces.report(Instant::now()))?
     }
 
+    /// Gives leases their grace after an outage of this length, which has just ended.
+    pub(crate) fn spare_leases(&self, outage: Duration) {
+        self.0.deadlines.lock().graces.spare_leases(Instant::now(), outage + GRACE_MARGIN);
+    }
+
+    /// This node has begun to lead, so the keys that are due can go at once.
+    pub(crate) fn wake(&self) {
+        self.0.changed.notify_one();
+    }
+
     /// Brings deadlines forward by what is known elsewhere of the versions up to `through`; those of leases only with `of_leases`.
     pub(crate) async fn learn(&self, ages: &Ages, through: Version, of_leases: bool) {
         let mut next = self.0.deadlines.lock().learn(ages, through, of_leases, Instant::now());

@@ -19,6 +19,7 @@
 //!
 //! Only one caller at a time may change the machine. The modes ensure that with a lock or a task of their own.
 
+pub(crate) mod ages_file;
 pub(crate) mod expiry;
 pub(crate) mod hash_check;
 pub mod key_history;

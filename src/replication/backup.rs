@@ -22,7 +22,7 @@ use super::status::ClusterView;
 use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
 use crate::store::backup::{self, BackupContents, BackupError, BackupHead, Stream, StreamError, Summary};
-use crate::store::{PointInTimeView, Version};
+use crate::store::{Entry, PointInTimeView, Version, is_internal_name};
 use crate::timer::unix_ms;
 use crate::wire::Epoch;
 
@@ -373,21 +373,36 @@ impl Restore {
         Ok(Restore { path: path.to_owned(), summary })
     }
 
-    /// Reads it into a store. Refuses it if the file has changed since it was checked. Blocks.
-    pub(crate) fn load(&self) -> Result<BackupContents, String> {
+    /// Reads it into a store, without the clients' keys that have expired by `now_unix_ms`. Fails if the file has
+    /// changed since it was checked. Blocks.
+    pub(crate) fn load(&self, now_unix_ms: u64) -> Result<BackupContents, String> {
+        let mut expired = 0_u64;
+        let keeps = |entry: &Entry| {
+            // Without its record, a lease's keys would stay for ever, and a retry would be applied again.
+            let has_expired = !is_internal_name(&entry.key)
+                && backup::has_run_out(entry.change.ttl(), self.summary.head.created_unix_ms, now_unix_ms);
+            expired += u64::from(has_expired);
+            !has_expired
+        };
+
         let shown = self.path.display();
-        let contents = backup::load(&self.path).map_err(|error| format!("RESTORE_FROM={shown}: {error}"))?;
-        match contents.summary == self.summary {
-            true => Ok(contents),
-            false => Err(format!("RESTORE_FROM={shown}: it was changed since it was checked")),
+        let contents =
+            backup::load(&self.path, keeps).map_err(|error| format!("RESTORE_FROM={shown}: {error}"))?;
+        if contents.summary != self.summary {
+            return Err(format!("RESTORE_FROM={shown}: it was changed since it was checked"));
         }
+
+        if expired > 0 {
+            tracing::info!(keys = expired, "not restored: their TTL has run out since the backup");
+        }
+        Ok(contents)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Change, Entry, Store, Value};
+    use crate::store::{Change, Store, Value};
 
     fn backups(backups_max: usize) -> Backups {
         Backups::new(BackupLimits { backups_max, backup_buffer_bytes: 1 << 20 })

@@ -7,6 +7,9 @@
 //! Such a statement stays true, on any node of the same history. Time in transit or on disk is not counted, which makes keys late and
 //! never early. Of two statements the higher age holds.
 //!
+//! No monotonic clock runs while the whole cluster is down. So that time is taken from a wall clock, but only by a
+//! leader that starts: one wrong clock must not expire keys in a running cluster.
+//!
 //! Ages also tell whether the idempotency records that were forgotten are all older than a retry, and whether a key that
 //! was deleted would have expired by now.
 
@@ -61,6 +64,11 @@ impl Ages {
             now,
         );
         ages
+    }
+
+    /// From a report that was saved at least `downtime` before `now`.
+    pub(crate) fn after_downtime(report: &AgeReport, downtime: Duration, now: Instant) -> Ages {
+        Ages::of(report, now.checked_sub(downtime).unwrap_or(now))
     }
 
     /// The ages at `now`.

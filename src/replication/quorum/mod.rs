@@ -125,7 +125,7 @@ pub struct Environment {
     pub tasks: Tasks,
     /// Seeds everything the node draws: its incarnation, its delays.
     pub seed: u64,
-    /// The wall clock in milliseconds since 1970, for epochs.
+    /// The wall clock in milliseconds since 1970, for epochs and for the time in which the cluster was down.
     pub unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The place where the node records its measurements.
     pub observer: Observer,

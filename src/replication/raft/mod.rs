@@ -111,6 +111,8 @@ pub struct Environment {
     pub tasks: Tasks,
     /// Seeds what the node draws: its storage id, the id of a cluster that it forms.
     pub seed: u64,
+    /// The wall clock in milliseconds since 1970, for the time in which the cluster was down.
+    pub unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The place where the node records its measurements.
     pub observer: Observer,
 }

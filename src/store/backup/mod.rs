@@ -26,11 +26,14 @@ mod read;
 mod tests;
 mod write;
 
+use std::time::Duration;
+
 use memchr::memchr2;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Version};
 use crate::mode::Mode;
+use crate::store::Ttl;
 
 pub(crate) use read::{BackupContents, BackupReader, Verified, load, verify, verify_stream};
 #[cfg(test)]
@@ -152,4 +155,12 @@ fn check_entry(entry: &Entry, version_max: Version) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Returns true if a key with this TTL is not to be restored from a file that was made at `created_unix_ms`. The
+/// file does not say which keys have expired since, but those whose TTL is shorter than its age have, unless they
+/// were written again.
+pub(crate) fn has_run_out(ttl: Option<Ttl>, created_unix_ms: u64, now_unix_ms: u64) -> bool {
+    let age = Duration::from_millis(now_unix_ms.saturating_sub(created_unix_ms));
+    ttl.is_some_and(|ttl| ttl.duration() <= age)
 }

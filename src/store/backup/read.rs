@@ -247,11 +247,17 @@ pub(crate) fn verify_stream(input: impl Read) -> Result<Verified, BackupError> {
     Ok(Verified { summary: reader.summary().ok_or(BackupError::NotABackup)?, listed_keys })
 }
 
-/// Reads a file into a store of its own, which counts only because all of it was checked. Blocks.
-pub(crate) fn load(path: &Path) -> Result<BackupContents, BackupError> {
+/// Reads the entries that it `keeps` into a store of its own, which counts only because all of the file was
+/// checked. Blocks.
+pub(crate) fn load(
+    path: &Path,
+    mut keeps: impl FnMut(&Entry) -> bool,
+) -> Result<BackupContents, BackupError> {
     let (mut reader, store) = (open(File::open(path)?)?, Store::new());
     while let Some(entry) = reader.next_entry()? {
-        store.apply(&entry);
+        if keeps(&entry) {
+            store.apply(&entry);
+        }
     }
     let summary = reader.summary().ok_or(BackupError::NotABackup)?;
     Ok(BackupContents { summary, store })

@@ -127,6 +127,15 @@ pub(crate) struct PromiseRequest {
     pub is_inquiry: bool,
 }
 
+/// The time for which a follower has had no leader, across its restart.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Downtime {
+    /// The ages that it saved last.
+    pub ages: AgeReport,
+    /// The time since then, by its wall clock.
+    pub ms: u64,
+}
+
 /// The state of a follower that promises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PromiseReply {
@@ -152,6 +161,9 @@ pub(crate) struct PromiseReply {
     /// Of the keys that expire in that state.
     #[serde(default, skip_serializing_if = "AgeReport::is_empty")]
     pub ages: AgeReport,
+    /// What it has saved of these ages, if its state comes from the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downtime: Option<Downtime>,
     /// From the last heartbeat, if that was of the epoch of that state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub graces: Option<GraceReport>,

@@ -1,12 +1,17 @@
 //! Keys with a time to live, in both modes: gone on time, never before, and only if they were not written again.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
+use super::backup::save;
 use super::leases::in_both_modes;
+use crate::support::durable::Durable;
+use crate::support::files::Folder;
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, until};
+use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
 
 fn read(node: &Process, key: &str) -> (u16, Value) {
     let answer = node.get(&format!("/read?key={key}")).unwrap();
@@ -122,7 +127,7 @@ fn a_key_outlives_leaders_that_die_but_not_its_time() {
     });
     assert!(begun.elapsed() >= Duration::from_secs(3), "{:?}", begun.elapsed());
 
-    // All of them forget when it was written: it gets its whole time again.
+    // None of them has saved its age yet, so it may get its whole time again.
     members.nodes[survivor].write("?ttl=2s", "k", "k");
     let running: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     members.kill(&running);
@@ -229,4 +234,70 @@ fn keep_ttl_keeps_what_a_key_has_and_gives_others_the_ttl_or_lease_next_to_it() 
             assert_eq!(node.post(target, &body).unwrap().status, status, "{target}");
         }
     });
+}
+
+/// Keeps out last night's session that is valid in the morning, although it was written just before the stop.
+/// Shows G15.
+#[test]
+fn the_time_in_which_the_cluster_was_stopped_counts() {
+    let mut quorum = Durable::started(2, 2, &[]);
+    let mut raft = Members::started(1, &[]);
+    let written = [quorum.leader(), &raft.nodes[0]].map(|node| {
+        node.write("?ttl=1h", "k", 1);
+        Instant::now()
+    });
+    quorum.stop_all();
+    raft.nodes[0].stop();
+
+    // The downtime is what is measured.
+    std::thread::sleep(Duration::from_secs(2));
+    quorum.start_all();
+    raft.restart(&[0]);
+    raft.nodes[0].wait_ready();
+
+    for (node, written) in [quorum.leader(), &raft.nodes[0]].into_iter().zip(written) {
+        until("the downtime has counted", || {
+            let age = written.elapsed();
+            let left = Duration::from_millis(read(node, "k").1["expires_in_ms"].as_u64().unwrap());
+            assert!(left + written.elapsed() + TIME_LIMIT >= Duration::from_hours(1), "{left:?} are left");
+            let is_on_time = left + age <= Duration::from_hours(1) + Duration::from_secs(1);
+            is_on_time.then_some(()).ok_or(format!("{left:?} are left after {age:?}"))
+        });
+    }
+}
+
+/// Keeps out a restore that brings back a key which has expired since, or drops a lease and leaves its keys.
+#[test]
+fn a_restore_leaves_out_the_keys_whose_ttl_has_run_out() {
+    let directory = Folder::new();
+    let file = directory.file("backup");
+    let source = Members::started(1, &[]);
+    let node = &source.nodes[0];
+    let lease = node.post("/lease", &json!({"ttl": "1m"})).unwrap().ok();
+    let lease = lease["lease"].as_str().unwrap();
+    node.write(&format!("?lease={lease}"), "leased", 1);
+    node.write("?ttl=1m", "short", 1);
+    node.write("?ttl=1h", "long", 1);
+    save(node, &file);
+    backdate(&file, Duration::from_mins(2));
+
+    let settings = [("RESTORE_FROM", file.to_str().unwrap())];
+    for node in [&Members::started(1, &settings).nodes[0], &Cluster::start(1, 1, &settings).nodes[0]] {
+        assert_eq!(["short", "long", "leased"].map(|key| read(node, key).0), [404, 200, 200]);
+        assert_eq!(node.get(&format!("/lease?lease={lease}")).unwrap().ok()["keys"], json!(["leased"]));
+    }
+}
+
+/// Makes a backup that much older, and seals it again.
+fn backdate(file: &Path, age: Duration) {
+    let text = std::fs::read_to_string(file).unwrap();
+    let (head, _) = text.split_once('\n').unwrap();
+    let created = serde_json::from_str::<Value>(head).unwrap()["created_unix_ms"].as_u64().unwrap();
+    let (sealed, tail) = text.trim_end().rsplit_once('\n').unwrap();
+
+    let backdated = created - age.as_millis() as u64;
+    let sealed = format!("{sealed}\n").replacen(&created.to_string(), &backdated.to_string(), 1);
+    let old_sha256 = serde_json::from_str::<Value>(tail).unwrap()["sha256"].as_str().unwrap().to_owned();
+    let sha256 = data_encoding::HEXLOWER.encode(&Sha256::digest(&sealed));
+    std::fs::write(file, format!("{sealed}{}\n", tail.replace(&old_sha256, &sha256))).unwrap();
 }

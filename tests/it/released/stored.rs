@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -79,6 +80,30 @@ impl Expected {
             self.check_keys(nodes, node);
             self.check_leases(nodes, node);
             self.check_consul(nodes, node);
+        }
+    }
+
+    /// Expects no key whose TTL has run out since this backup was made.
+    fn drop_expired(&mut self, backup: &Path) {
+        let text = std::fs::read_to_string(backup).unwrap();
+        let mut lines = text.lines();
+        let head: Value = serde_json::from_str(lines.next().unwrap()).unwrap();
+        let age_ms =
+            UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 - head["created_unix_ms"].as_u64().unwrap();
+
+        #[derive(Deserialize)]
+        struct Record {
+            key: Option<String>,
+            ttl_ms: Option<u64>,
+        }
+        for line in lines {
+            if let Record { key: Some(key), ttl_ms: Some(ttl_ms) } = serde_json::from_str(line).unwrap()
+                && ttl_ms <= age_ms
+                && self.ttl.contains(&key)
+            {
+                self.data.remove(&key);
+                self.deleted.push(key);
+            }
         }
     }
 
@@ -273,7 +298,9 @@ fn backups_restore_whole_in_both_modes() {
         assert!(verified.status.success(), "{verified:?}");
         for mode in MODES {
             println!("{} in {mode} mode", backup.display());
-            let (nodes, mut expected) = (Nodes::start(mode, Some(&backup)), expected.clone());
+            let mut expected = expected.clone();
+            expected.drop_expired(&backup);
+            let nodes = Nodes::start(mode, Some(&backup));
             expected.check(&nodes);
             expected.write(&nodes, "written-later");
             expected.revoke_leases(&nodes);

@@ -196,6 +196,8 @@ struct WriteWish {
 }
 
 struct Inner {
+    /// The errors of the followers' wall clocks.
+    clocks_ahead_ms: BTreeMap<PeerUrl, u64>,
     rng: fastrand::Rng,
     leader: Option<LeaderHandle>,
     /// A leader that was replaced without being stopped.
@@ -310,6 +312,7 @@ impl Sim {
             .map(|n| PeerUrl::parse(&format!("follower{n}:5000")).expect("a fine address"))
             .collect();
         let mut inner = Inner {
+            clocks_ahead_ms: BTreeMap::new(),
             rng: fastrand::Rng::with_seed(plan.seed.rotate_left(17)),
             leader: None,
             usurped: None,
@@ -367,6 +370,12 @@ impl Sim {
         let seed = self.inner.lock().rng.u64(..);
         // Clocks of different starts are not in step: an epoch may begin below the last one.
         let skew = self.inner.lock().rng.u64(0..5_000);
+        // A follower's clock measures its downtime, and keys expire early if all of these are ahead.
+        let skew = if node_id == "leader" {
+            skew
+        } else {
+            self.inner.lock().clocks_ahead_ms.get(url).copied().unwrap_or(0)
+        };
         Environment {
             node_id: node_id.to_owned(),
             advertise: url.clone(),

@@ -281,6 +281,8 @@ struct Place {
     folder: PathBuf,
     /// The longest that its disk takes for a piece of work, in milliseconds.
     disk_ms_max: Arc<AtomicU64>,
+    /// The error of its wall clock.
+    clock_ahead_ms: Arc<AtomicU64>,
     /// The backup that its folder began with.
     restore: Mutex<Option<Restore>>,
     member: Mutex<Option<Member>>,
@@ -383,6 +385,7 @@ impl Sim {
             url: Mutex::new(address(nth, 5000)),
             folder: folder.path().join(format!("n{nth}")),
             disk_ms_max: Arc::new(AtomicU64::new(DISK_MS)),
+            clock_ahead_ms: Arc::default(),
             restore: Mutex::new(None),
             member: Mutex::new(None),
         };
@@ -432,12 +435,15 @@ impl Sim {
         let (seed, disk_seed) = self.draw(|rng| (rng.u64(..), rng.u64(..)));
         let (rng, ms_max) = (Mutex::new(fastrand::Rng::with_seed(disk_seed)), place.disk_ms_max.clone());
         let latency = move || Duration::from_millis(rng.lock().u64(0..=ms_max.load(Ordering::Relaxed)));
+        let (started, clock_ahead_ms) = (self.started, place.clock_ahead_ms.clone());
+        let unix_ms = move || started.elapsed().as_millis() as u64 + clock_ahead_ms.load(Ordering::Relaxed);
         let env = Environment {
             advertise: place.url(),
             transport: self.network.transport(&place.url(), &tasks),
             disk: Disk::Simulated(SimulatedDisk { latency: Arc::new(latency), tasks: disk.clone() }),
             tasks: tasks.clone(),
             seed,
+            unix_ms: Arc::new(unix_ms),
             observer: Observer::default(),
         };
         let settings = Settings {

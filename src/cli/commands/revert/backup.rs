@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashSet};
 use std::io::Read;
 use std::path::Path;
-use std::time::Duration;
 
 use super::WAS_HELD;
 use crate::cli::CliError;
@@ -13,6 +12,7 @@ use crate::cli::key_history::Selection;
 use crate::cli::output::remark;
 use crate::cli::reconcile::{Destination, Edit};
 use crate::cli::source::Input;
+use crate::store::backup::has_run_out;
 use crate::store::{Value, is_internal_name};
 use crate::timer::unix_ms;
 
@@ -55,11 +55,10 @@ pub(super) async fn read(
         warn_of_deletes_outside(&directory, &created);
     }
 
-    // The file does not say which keys have expired since. Those whose TTL is shorter than its age may have.
-    let age = Duration::from_millis(of_file.taken_unix_ms.map_or(0, |taken| unix_ms().saturating_sub(taken)));
+    let now_unix_ms = unix_ms();
     let mut edits = Vec::new();
     for Record { key, value, ttl } in records.into_values() {
-        if ttl.is_some_and(|ttl| ttl.duration() <= age) {
+        if of_file.taken_unix_ms.is_some_and(|taken| has_run_out(ttl, taken, now_unix_ms)) {
             notes.leave_out("its TTL has run out since the backup", &key);
         } else {
             edits.push(Edit::Write { key, value: Value::from_json_text(value.get()), ttl });

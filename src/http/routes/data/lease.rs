@@ -100,7 +100,7 @@ pub(crate) async fn grant(State(api): State<Arc<Api>>, request: JsonBody) -> Res
 /// Let the whole time of a lease begin again.
 ///
 /// After an outage, no lease ends for as long as the outage lasted, plus half a second, and at most for its TTL. A restarted raft
-/// member counts the outage from its start. A restarted quorum-mode leader asks the follower that has been without a leader
+/// member counts the outage from its stop. A restarted quorum-mode leader asks the follower that has been without a leader
 /// longest. If all followers have restarted too, or if renewals may have been lost in a power cut or a forced recovery, every
 /// lease gets its whole TTL again.
 #[utoipa::path(post, path = "/lease/keep_alive", operation_id = "keep_lease_alive", tag = "store", request_body = LeaseRequest,

@@ -21,6 +21,7 @@ use super::state::{FORMER, Follower};
 use crate::config::Limits;
 use crate::input::QuorumSize;
 use crate::machine::Machine;
+use crate::machine::ages_file::{AgesOf, SavedAges};
 use crate::machine::hash_check::{HashCheck, Held, Replica, compare_states};
 use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
@@ -46,6 +47,8 @@ pub struct FollowerNode {
     waiting_reads: WaitingReads,
     pub(crate) machine: Machine,
     disk: Option<FollowerDisk>,
+    /// What the file `ages` said of the data that it has loaded.
+    saved_ages: SavedAges,
     /// `CLUSTER_NAME`.
     cluster_name: Option<String>,
 }
@@ -118,6 +121,7 @@ impl FollowerNode {
             waiting_reads,
             machine,
             disk: None,
+            saved_ages: SavedAges::default(),
             cluster_name: None,
         }
     }
@@ -141,10 +145,16 @@ impl FollowerNode {
             Some((epoch, version)) => tracing::info!(%epoch, version, "the data directory is loaded"),
             None => node.machine.hash_check.clear(),
         }
+
         let loaded = follower.position();
+        let saved_ages = match loaded {
+            Some((epoch, _)) => disk.ages.load(AgesOf { cluster_id: None, epoch: Some(epoch) }).await,
+            None => SavedAges::default(),
+        };
         Ok(FollowerNode {
             core: Mutex::new(FollowerCore { follower, loaded, ..core }),
             disk: Some(disk),
+            saved_ages,
             ..node
         })
     }

@@ -299,6 +299,7 @@ impl Follower {
             directory: self.directory,
             promised: self.promised,
             ages: AgeReport::default(),
+            downtime: None,
             graces: None,
             heard: None,
             highest_version: self.complete.as_ref().map(Complete::highest_version),

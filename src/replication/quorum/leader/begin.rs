@@ -136,5 +136,6 @@ impl Leader {
 
         self.update_roster(core);
         self.wake_links(wanted);
+        self.machine.expirations.wake();
     }
 }

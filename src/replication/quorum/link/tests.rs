@@ -12,6 +12,7 @@ fn promise(shared: &Leader, n: usize) -> PromiseReply {
     PromiseReply {
         directory: None,
         ages: AgeReport::default(),
+        downtime: None,
         graces: None,
         heard: None,
         status: Success::Success,

@@ -87,6 +87,7 @@ impl<'a> Recovery<'a> {
                 });
                 self.note_heard(&url, reply.heard, at);
                 self.ages.insert(url.clone(), Ages::of(&reply.ages, Instant::now()));
+                self.downtimes.insert(url.clone(), reply.downtime.map(|downtime| (downtime, Instant::now())));
                 self.graces
                     .insert(url.clone(), reply.graces.map(|report| Graces::of(&report, Instant::now())));
                 let answer = PromiseResponse { incarnation, directory, complete: reply.complete, withholds };

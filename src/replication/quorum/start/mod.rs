@@ -15,6 +15,7 @@ mod rival;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ask::Stage;
 use futures::StreamExt;
@@ -36,7 +37,7 @@ use crate::replication::backup::version_after_loss;
 use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::store::backup::Summary;
 use crate::store::{Ages, Graces, Version};
-use crate::wire::{Epoch, Membership, Origin, Roster};
+use crate::wire::{Downtime, Epoch, Membership, Origin, Roster};
 
 impl Leader {
     /// Starts a leader and its tasks. It recovers at once.
@@ -89,6 +90,8 @@ struct Recovery<'a> {
     rivals: BTreeMap<PeerUrl, Rival>,
     /// What each of them knows of the keys that expire.
     ages: BTreeMap<PeerUrl, Ages>,
+    /// The downtime of each that has loaded its data from disk, and when it said so.
+    downtimes: BTreeMap<PeerUrl, Option<(Downtime, Instant)>>,
     /// What they know of outages, from the leader whose data they hold.
     graces: BTreeMap<PeerUrl, Option<Graces>>,
     outbids: u32,
@@ -114,6 +117,7 @@ impl<'a> Recovery<'a> {
             mismatches: BTreeMap::new(),
             rivals: BTreeMap::new(),
             ages: BTreeMap::new(),
+            downtimes: BTreeMap::new(),
             graces: BTreeMap::new(),
             outbids: 0,
             pull_timeout_factor: 1,
@@ -216,7 +220,8 @@ impl<'a> Recovery<'a> {
             return self.begin(adoption);
         };
 
-        let loading = tokio::task::spawn_blocking(move || restore.load()).await;
+        let unix_ms = (self.shared.env.unix_ms)();
+        let loading = tokio::task::spawn_blocking(move || restore.load(unix_ms)).await;
         let contents = match loading.map_err(|error| error.to_string()).flatten() {
             Ok(contents) => contents,
             Err(refused) => return self.stop(&refused),
@@ -287,8 +292,21 @@ impl<'a> Recovery<'a> {
     fn inherited_ages(&self, adoption: &Adoption, version: Version) -> Ages {
         let now = Instant::now();
         let mut ages = Ages::default();
-        for known in adoption.base.iter().chain(&adoption.others).filter_map(|url| self.ages.get(url)) {
+        let adopted = adoption.base.iter().chain(&adoption.others);
+        for known in adopted.clone().filter_map(|url| self.ages.get(url)) {
             ages.merge(known, version, now);
+        }
+
+        // A follower that kept running has counted the time itself. Otherwise the shortest downtime holds for
+        // all, so that one clock which is ahead changes nothing.
+        let downtimes: Option<Vec<_>> = adopted.map(|url| self.downtimes.get(url)?.as_ref()).collect();
+        let downtimes = downtimes.unwrap_or_default();
+        let until_now = |(downtime, told_at): &&(Downtime, Instant)| {
+            Duration::from_millis(downtime.ms) + (now - *told_at)
+        };
+        let shortest = downtimes.iter().map(until_now).min().unwrap_or_default();
+        for (downtime, _) in downtimes {
+            ages.merge(&Ages::after_downtime(&downtime.ages, shortest, now), version, now);
         }
         ages
     }

@@ -124,6 +124,7 @@ async fn a_recovering_leader_reports_its_followers() {
     let promise = |n| PromiseReply {
         directory: None,
         ages: AgeReport::default(),
+        downtime: None,
         graces: None,
         heard: None,
         status: Success::Success,

@@ -1,17 +1,11 @@
 //! Carries the time that keys have left across restarts, snapshots and absences of a member.
 //!
-//! A member saves the [`Ages`] of its keys in the file `ages` of its directory, and asks the others for theirs. The first covers a restart
-//! of all members, the second the time for which one was away. Losing either makes keys late and never early, so the file is not synced,
-//! and one that cannot be used is ignored.
+//! A member saves the [`Ages`] of its keys in its [`AgesFile`], and asks the others for theirs. The first covers a
+//! restart of all members, the second the time for which one was away.
 //!
-//! ```text
-//! {"format":1,"cluster_id":"…","ages":[[812,40250],[830,1000]]}      [version, milliseconds]
-//! 1c291ca3                                                           the CRC-32 of the first line
-//! ```
+//! The time for which all were down is added by the member that leads without having heard of another leader
+//! since its start. The others learn it from that one.
 
-use std::fs;
-use std::io::{self, ErrorKind, Write};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,22 +13,15 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::machine::ages_file::{AgesFile, AgesOf, SAVE_INTERVAL, SavedAges};
 use crate::machine::expiry::Expirations;
 use crate::machine::hash_check::PeekOrHash;
-use crate::observe::REPEATED;
 use crate::replication::outcome::MemberView;
 use crate::replication::raft::applier::Reader;
 use crate::replication::raft::cluster::Cluster;
-use crate::storage::Directory;
-use crate::storage::disk::Disk;
-use crate::store::{AgeReport, Ages, Checksum};
+use crate::store::{AgeReport, Ages};
 use crate::wire::PeerPath;
 
-const FILE: &str = "ages";
-const NEW_FILE: &str = "ages.new";
-const FORMAT: u32 = 1;
-/// A restart of all members adds this to the life of a key at most, beside the time for which they were down.
-const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 /// The others are asked before one in that many saves.
 const SAVES_PER_QUESTION: usize = 8;
 /// The pause before a member that has started looks again whether it has caught up.
@@ -46,49 +33,85 @@ pub(crate) struct AgesReply {
     pub ages: AgeReport,
 }
 
-#[derive(Serialize, Deserialize)]
-struct SavedAges {
-    format: u32,
-    cluster_id: Option<String>,
-    ages: AgeReport,
+/// Keeps a member's ages.
+pub(crate) struct AgeKeeper {
+    pub cluster: Arc<Cluster>,
+    pub reader: Reader,
+    pub file: AgesFile,
+    /// The wall clock.
+    pub unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
-/// Loads the saved ages, then exchanges and saves them while any key or idempotency record expires. Never ends.
-pub(crate) async fn run(cluster: Arc<Cluster>, reader: Reader, expirations: Expirations, disk: Disk) {
-    let directory = cluster.database.directory();
-    let (path, cluster_id) = (directory.path().join(FILE), cluster.peers.cluster_id());
-    let started_at = Instant::now();
-    let saved = disk.work(move || load(&path, cluster_id.as_deref())).await.unwrap_or_else(|error| {
-        let path = directory.path().join(FILE);
-        tracing::warn!("{} is ignored: {error}; TTLs may start over, no data is lost", path.display());
-        AgeReport::default()
-    });
-    // Ages count only for versions that this member has applied: a power cut may have taken back later ones.
-    while !cluster.peers.is_current() {
-        sleep(START_PAUSE).await;
-    }
-    expirations.learn(&Ages::of(&saved, started_at), reader.applied().version, true).await;
-    // A member that has joined needs the ages of deletes and of forgotten records, even if nothing is left to expire.
-    let is_new = |saves| saves <= 2 * SAVES_PER_QUESTION && expirations.newest_aged() > 0;
-    let (mut saves, mut saved_through) = (0, 0);
-    loop {
-        let is_due = !expirations.is_empty() || is_new(saves) || expirations.newest_aged() > saved_through;
-        let is_due = is_due && directory.lost().is_none();
-        if is_due && saves % SAVES_PER_QUESTION == 0 {
-            ask_all(&cluster, &reader, &expirations).await;
-        }
-        _ = cluster.has_ages.set(());
+impl AgeKeeper {
+    /// Loads the saved ages, then exchanges and saves them while any key or idempotency record expires. Never ends.
+    pub(crate) async fn run(self: Arc<Self>) {
+        self.load().await;
 
-        if is_due {
-            (saves, saved_through) = (saves + 1, expirations.newest_aged());
-            let ages = expirations.ages().report(Instant::now());
-            let saved = SavedAges { format: FORMAT, cluster_id: cluster.peers.cluster_id(), ages };
-            let directory = directory.clone();
-            if let Err(error) = disk.work(move || save(&directory, &saved)).await {
-                tracing::warn!(target: REPEATED, "the file {FILE} cannot be written: {error}; a restart may extend TTLs");
+        // A member that has joined needs the ages of deletes and of forgotten records, even if nothing is left to
+        // expire.
+        let expirations = &self.reader.machine.expirations;
+        let is_new = |saves| saves <= 2 * SAVES_PER_QUESTION && expirations.newest_aged() > 0;
+        let mut saves = 0;
+        let mut saved_through = 0;
+        loop {
+            let is_due =
+                !expirations.is_empty() || is_new(saves) || expirations.newest_aged() > saved_through;
+            let is_due = is_due && self.cluster.database.directory().lost().is_none();
+
+            // The first question may reach the leader before it has added the downtime.
+            if is_due && (saves == 1 || saves % SAVES_PER_QUESTION == 0) {
+                ask_all(&self.cluster, &self.reader, expirations).await;
+            }
+            _ = self.cluster.has_ages.set(());
+
+            if is_due {
+                saves += 1;
+                saved_through = expirations.newest_aged();
+                self.save().await;
+            }
+            sleep(SAVE_INTERVAL).await;
+        }
+    }
+
+    /// Saves the ages of the last writes before a stop. A file that was not taken up yet stays as it is.
+    pub(crate) async fn close(&self) {
+        if self.cluster.has_ages.initialized() && self.reader.machine.expirations.has_keys() {
+            self.save().await;
+        }
+    }
+
+    /// Takes up the saved ages, once this member has caught up.
+    async fn load(&self) {
+        let started_at = Instant::now();
+        let saved = self.file.load(self.data()).await;
+
+        // Ages count only for versions that this member has applied: a power cut may have taken back later ones.
+        while !self.cluster.peers.is_current() {
+            sleep(START_PAUSE).await;
+        }
+
+        let expirations = &self.reader.machine.expirations;
+        let mut ages = Ages::of(&saved.ages, started_at);
+        if let Some(downtime) = saved.downtime((self.unix_ms)()) {
+            // Whoever adds the downtime, this member may lead before the leases could be renewed.
+            expirations.spare_leases(downtime);
+
+            let is_first_leader =
+                self.cluster.is_leader() && self.cluster.peers.time_since_contact().is_none();
+            if is_first_leader && downtime > started_at.elapsed() {
+                ages = Ages::after_downtime(&saved.ages, downtime, Instant::now());
             }
         }
-        sleep(SAVE_INTERVAL).await;
+        expirations.learn(&ages, self.reader.applied().version, true).await;
+    }
+
+    async fn save(&self) {
+        let ages = self.reader.machine.expirations.ages().report(Instant::now());
+        self.file.save(SavedAges::new(self.data(), ages, (self.unix_ms)())).await;
+    }
+
+    fn data(&self) -> AgesOf {
+        AgesOf { cluster_id: self.cluster.peers.cluster_id(), epoch: None }
     }
 }
 
@@ -105,65 +128,4 @@ async fn ask_all(cluster: &Cluster, reader: &Reader, expirations: &Expirations) 
     };
     let others = cluster.members().into_iter().filter(|member| member.storage_id != peers.storage_id);
     join_all(others.map(ask)).await;
-}
-
-/// The second line of the file.
-fn checksum_of(line: &str) -> String {
-    let mut checksum = Checksum::default();
-    checksum.add_bytes(line.as_bytes());
-    format!("{:08x}\n", checksum.finish())
-}
-
-/// Blocks.
-fn save(directory: &Directory, saved: &SavedAges) -> io::Result<()> {
-    let line = serde_json::to_string(saved)?;
-    directory.create(NEW_FILE)?.write_all(format!("{line}\n{}", checksum_of(&line)).as_bytes())?;
-    directory.rename(NEW_FILE, FILE)
-}
-
-/// Nothing if there is no file, or if it is of another cluster, whose versions mean something else. Blocks.
-fn load(path: &Path, cluster_id: Option<&str>) -> io::Result<AgeReport> {
-    let text = match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(AgeReport::default()),
-        text => text?,
-    };
-    let (line, checksum) = text.split_once('\n').unwrap_or_default();
-    if checksum != checksum_of(line) {
-        return Err(io::Error::other("its checksum is wrong"));
-    }
-    match serde_json::from_str::<SavedAges>(line)? {
-        saved if saved.format != FORMAT => Err(io::Error::other(format!("it has format {}", saved.format))),
-        saved if saved.cluster_id.as_deref() != cluster_id => Ok(AgeReport::default()),
-        saved => Ok(saved.ages),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::storage::testing::Folder;
-
-    /// A flipped bit could make a key older than it is.
-    #[test]
-    fn format_1_is_read_only_if_it_is_intact_and_of_this_cluster() {
-        let fixture = include_bytes!("../../../../tests/fixtures/formats/ages-1");
-        let directory = Folder::new();
-        let path = directory.path().join(FILE);
-        assert!(load(&path, Some("c")).unwrap().is_empty());
-        let ages: AgeReport = serde_json::from_str("[[812,40250],[830,1000]]").unwrap();
-        save(
-            &directory.directory(),
-            &SavedAges { format: 1, cluster_id: Some("c".into()), ages: ages.clone() },
-        )
-        .unwrap();
-        assert_eq!(fs::read(&path).unwrap(), fixture);
-        assert_eq!(load(&path, Some("c")).unwrap(), ages);
-        assert!(load(&path, Some("other")).unwrap().is_empty());
-        for bit in 0..fixture.len() * 8 {
-            let mut flipped = *fixture;
-            flipped[bit / 8] ^= 1 << (bit % 8);
-            fs::write(&path, flipped).unwrap();
-            assert!(load(&path, Some("c")).is_err(), "bit {bit}");
-        }
-    }
 }

@@ -393,6 +393,7 @@ impl Raft {
     pub(crate) async fn close(&self) {
         let MemberShared { cluster, database, disk, snapshots, .. } = &*self.0;
         disk.check(database.directory()).await;
+        self.0.ages.close().await;
         if !snapshot_repair::repair(cluster, snapshots).await {
             tracing::error!("the snapshot could not be written again: the next start may fail without it");
         }

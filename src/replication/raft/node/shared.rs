@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::machine::Machine;
 use crate::replication::flow::waiting::WaitingReads;
 use crate::replication::raft::applier::Reader;
+use crate::replication::raft::background::ages::AgeKeeper;
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::membership::Admission;
 use crate::replication::raft::network::receiver::Receiver;
@@ -34,6 +35,7 @@ pub(crate) struct MemberShared {
     pub(crate) waiting_reads: WaitingReads,
     /// Cancelled when the node closes its port, so that no leader reaches it any more.
     pub(crate) stopping: CancellationToken,
+    pub(crate) ages: Arc<AgeKeeper>,
     pub(crate) admission: Admission,
     pub(crate) receiver: Receiver,
     pub(crate) tasks: Tasks,

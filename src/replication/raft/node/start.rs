@@ -22,6 +22,7 @@ use super::shared::MemberShared;
 use crate::config::MemoryConfig;
 use crate::config::Synchronous;
 use crate::machine::Machine;
+use crate::machine::ages_file::AgesFile;
 use crate::machine::expiry::{DELETES_MAX, Leadership};
 use crate::mode::Mode;
 use crate::replication::backup::Restore;
@@ -30,10 +31,11 @@ use crate::replication::intents::end_session;
 use crate::replication::outcome::Request;
 use crate::replication::outcome::millis;
 use crate::replication::raft::applier::Applier;
+use crate::replication::raft::background::ages::AgeKeeper;
 use crate::replication::raft::background::compaction;
 use crate::replication::raft::background::disk_watch::watch_disk;
 use crate::replication::raft::background::event_log;
-use crate::replication::raft::background::{ages, failover, slow_elections, snapshot_repair};
+use crate::replication::raft::background::{failover, slow_elections, snapshot_repair};
 use crate::replication::raft::cluster::timing::sync_time;
 use crate::replication::raft::cluster::{Cluster, roles};
 use crate::replication::raft::membership::bootstrap::{form, may_found};
@@ -204,6 +206,12 @@ pub(crate) async fn start(
         waiting_reads: WaitingReads::new(cluster.settings.limits.max_waiting_reads),
         machine,
         reads,
+        ages: Arc::new(AgeKeeper {
+            cluster: cluster.clone(),
+            reader: reader.clone(),
+            file: AgesFile::new(database.directory().clone(), env.disk.clone()),
+            unix_ms: env.unix_ms.clone(),
+        }),
         admission: Admission::start(cluster.clone(), &env.tasks),
         receiver: Receiver::new(
             core,
@@ -224,13 +232,7 @@ pub(crate) async fn start(
     };
     spawn_background(&shared, &env.tasks);
     env.tasks.spawn_until_stopped("expiry", write_due(&shared));
-    let ages = ages::run(
-        cluster.clone(),
-        shared.reader.clone(),
-        shared.machine.expirations.clone(),
-        env.disk.clone(),
-    );
-    env.tasks.spawn_until_stopped("ages", ages);
+    env.tasks.spawn_until_stopped("ages", shared.ages.clone().run());
     env.tasks.spawn("raft", run_until_stopped(cluster, database, env.clone()));
     Ok(shared)
 }

@@ -127,16 +127,16 @@ pub(crate) async fn restore(
     database.begin_founding(origin.clone()).await.map_err(text)?;
     // A snapshot never replaces one that covers more, and one that was left in the folder may cover more than the new one.
     snapshot::remove(&founder.directory).map_err(text)?;
-    let loading = wanted.clone();
-    let contents =
-        founder.disk.work(move || loading.load().map_err(std::io::Error::other)).await.map_err(text)?;
-    let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
-    let (version, keys) = (contents.summary.head.version, contents.summary.count);
     let now_ms = match founder.disk {
         Disk::Threads => unix_ms(),
         // A simulation must repeat exactly.
         Disk::Simulated(_) => 0,
     };
+    let loading = wanted.clone();
+    let contents =
+        founder.disk.work(move || loading.load(now_ms).map_err(std::io::Error::other)).await.map_err(text)?;
+    let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
+    let (version, keys) = (contents.summary.head.version, contents.summary.count);
     applier.begin_with(contents.store, version.max(version_after_loss(now_ms)));
     let founding = write_snapshot(&founder, applier, None, facts.vote, origin).await?;
     database.found(founding.clone()).await.map_err(text)?;

@@ -308,6 +308,7 @@ impl Play {
             disk: Disk::Simulated(SimulatedDisk { latency, tasks: disk.clone() }),
             tasks: tasks.clone(),
             seed: 7,
+            unix_ms: Arc::new(|| 0),
             observer: Observer::default(),
         };
         let settings = Settings {

@@ -104,6 +104,7 @@ async fn serve(directory: &Path, restore: Option<Restore>, told: &Recording) -> 
         disk: Disk::Simulated(disk),
         tasks: Tasks::new(),
         seed: 0,
+        unix_ms: Arc::new(|| 0),
         observer: Observer::default(),
     };
     let member =

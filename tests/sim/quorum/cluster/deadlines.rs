@@ -9,6 +9,7 @@ use quorate::store::{Change, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{CONVERGENCE, LeaderHandle, Plan, Sim};
+use crate::disk;
 use crate::expiry::{BURST_KEYS, burst};
 use crate::network::Way;
 use crate::seeds::{self, Outcome};
@@ -102,4 +103,87 @@ fn the_time_left_outlives_every_node() {
         assert_eq!(count_keys(&leader), 0);
         sim.end().await
     });
+}
+
+impl Sim {
+    /// A cluster with disks, and the key `k` with this TTL. Returns the time at which the key is due.
+    async fn with_expiring_key(seed: u64, ttl: Duration) -> (Sim, Instant) {
+        let sim = Sim::calm(seed, Way::default(), Some(Durability::Disk));
+        sim.start_missing_followers(sim.pool.iter()).await;
+
+        let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
+        let write = Write { key: "k".into(), change, quorum: None, if_version: None, is_traced: false };
+        let leader = sim.once_whole().await;
+        let due_at = Instant::now() + ttl;
+        leader.quorum.write(write).await.expect("it is calm");
+
+        // Each follower has saved its age.
+        sleep(Duration::from_secs(1)).await;
+        (sim, due_at)
+    }
+
+    /// Kills the leader and these followers, and starts them again after `downtime`.
+    async fn interrupt(&self, followers: &[usize], downtime: Duration) -> LeaderHandle {
+        let leader = self.once_whole().await;
+        let urls = Vec::from_iter(followers.iter().map(|nth| leader.members[*nth].clone()));
+        self.kill_leader(leader).await;
+        for url in &urls {
+            disk::keep_power(&self.directory(url));
+            self.crash(url);
+        }
+
+        // A follower that restarts without a leader must not forget when it last had one.
+        for _ in 0..2 {
+            sleep(downtime / 4).await;
+            for url in &urls {
+                self.start_on_disk(url).await;
+            }
+            sleep(downtime / 4).await;
+            urls.iter().for_each(|url| disk::keep_power(&self.directory(url)));
+        }
+        for url in &urls {
+            self.start_on_disk(url).await;
+        }
+
+        self.start_leader();
+        self.once_whole().await
+    }
+}
+
+async fn assert_expires_at(leader: &LeaderHandle, due_at: Instant) {
+    sleep_until(due_at - Duration::from_millis(1)).await;
+    assert_eq!(count_keys(leader), 1);
+    sleep_until(due_at + Duration::from_secs(1)).await;
+    assert_eq!(count_keys(leader), 0);
+}
+
+/// Keeps out a TTL that stands still while all nodes are down, or counts that time twice.
+/// Shows G15.
+#[test]
+fn the_downtime_of_all_quorum_nodes_counts_once() {
+    seeds::run(3, async {
+        let (sim, due_at) = Sim::with_expiring_key(3, Duration::from_secs(60)).await;
+        sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
+        sleep(Duration::from_secs(1)).await;
+        let leader = sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
+        assert_expires_at(&leader, due_at).await;
+        sim.end().await
+    });
+}
+
+/// Keeps out one wrong clock that expires all keys, whether the other follower has kept running or not.
+/// Shows G15.
+#[test]
+fn one_follower_whose_clock_jumps_ahead_expires_no_key() {
+    for restarted in [&[0][..], &[0, 1]] {
+        seeds::run(4, async {
+            let (sim, due_at) = Sim::with_expiring_key(4, Duration::from_secs(60)).await;
+            let wrong = sim.once_whole().await.members[0].clone();
+            sim.inner.lock().clocks_ahead_ms.insert(wrong, 3_600_000);
+
+            let leader = sim.interrupt(restarted, Duration::from_secs(20)).await;
+            assert_expires_at(&leader, due_at).await;
+            sim.end().await
+        });
+    }
 }

@@ -59,7 +59,7 @@ impl Ledger {
 }
 
 impl Sim {
-    fn directory(&self, url: &PeerUrl) -> PathBuf {
+    pub(super) fn directory(&self, url: &PeerUrl) -> PathBuf {
         self.folder.path().join(url.authority())
     }
 

@@ -1,12 +1,13 @@
 //! Expiry is on time: when many keys are due at once, and while members restart, are replaced and take turns to lead.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::node::Node as _;
 use quorate::store::{Change, LeaseId, Transaction, TransactionOp, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{CONVERGENCE, Plan, Sim};
+use super::{CONVERGENCE, Plan, Sim, name};
 use crate::expiry::{BURST_KEYS, burst};
 use crate::network::Way;
 use crate::seeds::{self, Outcome};
@@ -37,6 +38,24 @@ impl Sim {
         };
         self.wait_for("a leader serves", CONVERGENCE, || count().is_some()).await;
         count().unwrap_or_default()
+    }
+
+    async fn write_expiring(&self, key: &str, ttl: Duration) {
+        let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
+        let then = vec![TransactionOp::Change { key: key.into(), change }];
+        self.commit(Transaction { then, ..Transaction::default() }).await;
+    }
+
+    /// Kills these members, and starts them again after `downtime`. Their disks keep their power.
+    async fn interrupt(&self, members: &[usize], downtime: Duration) {
+        for nth in members {
+            crate::disk::keep_power(&self.places[*nth].folder);
+            self.kill(*nth).await;
+        }
+        sleep(downtime).await;
+        for nth in members {
+            self.start(*nth, false).await;
+        }
     }
 
     /// Writes the key `leased` with a new lease.
@@ -77,9 +96,7 @@ fn a_burst_of_raft_keys_expires_within_a_second_and_leases_first() {
 async fn outlive(seed: u64) -> Outcome {
     let sim = Sim::calm(seed, Way::default()).await;
     let (ttl, begun) = (Duration::from_secs(12), Instant::now());
-    let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
-    let then = vec![TransactionOp::Change { key: "l".into(), change }];
-    sim.commit(Transaction { then, ..Transaction::default() }).await;
+    sim.write_expiring("l", ttl).await;
     sim.write_leased(ttl).await;
     // A look at the clock and a retry, and the time that nobody could count.
     let mut late_max = Duration::from_secs(1);
@@ -163,5 +180,66 @@ fn a_lease_can_be_renewed_after_an_outage_longer_than_its_ttl() {
             assert_eq!(sim.count_keys("leased").await, 0, "seed {seed}");
             sim.end().await
         })
+    });
+}
+
+/// Keeps out a TTL that stands still while all members are down, and a lease that ends before its client could
+/// renew it, also under the next leader.
+/// Shows G15.
+#[test]
+fn the_downtime_of_all_members_counts_and_leases_keep_their_grace() {
+    seeds::run_all("raft", size(3, 12), &[], |seed, _| {
+        seeds::run(seed, async move {
+            let sim = Sim::calm(seed, Way::default()).await;
+            let due_at = Instant::now() + Duration::from_secs(60);
+            sim.write_expiring("long", Duration::from_secs(60)).await;
+            sim.write_expiring("short", Duration::from_secs(15)).await;
+            sim.write_leased(Duration::from_secs(10)).await;
+            sleep(Duration::from_secs(1)).await;
+
+            sim.interrupt(&[0, 1, 2], Duration::from_secs(20)).await;
+            sim.count_keys("short").await;
+            let returned = Instant::now();
+            sleep(Duration::from_millis(200)).await;
+            assert_eq!(sim.count_keys("short").await, 0, "seed {seed}");
+
+            sleep(Duration::from_secs(2)).await;
+            sim.hand_over(sim.leader().expect("it has just served")).await;
+            sleep_until(returned + Duration::from_secs(9)).await;
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+            sleep_until(returned + Duration::from_secs(12)).await;
+            assert_eq!(sim.count_keys("leased").await, 0, "seed {seed}");
+
+            sleep_until(due_at - Duration::from_millis(1)).await;
+            assert_eq!(sim.count_keys("long").await, 1, "seed {seed}");
+            sleep_until(due_at + Duration::from_secs(1)).await;
+            assert_eq!(sim.count_keys("long").await, 0, "seed {seed}");
+            sim.end().await
+        })
+    });
+}
+
+/// Keeps out one wrong clock that expires all keys of a running cluster, also once its member leads.
+/// Shows G15.
+#[test]
+fn a_member_whose_clock_jumps_ahead_expires_no_key() {
+    seeds::run(1, async {
+        let sim = Sim::calm(1, Way::default()).await;
+        sim.write_expiring("k", Duration::from_secs(60)).await;
+        sleep(Duration::from_secs(1)).await;
+
+        let leader = sim.leader().expect("it has just served");
+        let wrong = (leader + 1) % 3;
+        crate::disk::keep_power(&sim.places[wrong].folder);
+        sim.kill(wrong).await;
+        sim.places[wrong].clock_ahead_ms.store(3_600_000, Ordering::Relaxed);
+        sim.start(wrong, false).await;
+        sleep(Duration::from_secs(5)).await;
+
+        let member = sim.places[leader].member().expect("it runs");
+        member.raft.transfer_lead(&name(wrong)).await.expect("it is calm");
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!((sim.leader(), sim.count_keys("k").await), (Some(wrong), 1));
+        sim.end().await
     });
 }

@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::state::{Follower, GivenUp, SavedState};
+use crate::machine::ages_file::AgesFile;
 use crate::mode::Mode;
 use crate::replication::quorum::Environment;
 use crate::replication::status::Timing;
@@ -86,6 +87,7 @@ pub(super) struct FollowerDisk {
     settings: DiskSettings,
     id: Incarnation,
     journal: Journal,
+    pub(super) ages: AgesFile,
     state: Mutex<DiskState>,
     /// Bytes of the journal since the last checkpoint began, which make that hurry.
     growth: Arc<AtomicU64>,
@@ -116,6 +118,7 @@ impl FollowerDisk {
     fn new(settings: DiskSettings, id: Incarnation, journal: Journal) -> FollowerDisk {
         let given_up_files = checkpoint::given_up_files(&settings.directory);
         FollowerDisk {
+            ages: AgesFile::new(journal.database.directory().clone(), settings.disk.clone()),
             settings,
             id,
             journal,

@@ -185,11 +185,12 @@ impl FollowerNode {
         let data_epoch = reply.complete.as_ref().map(|state| state.data_epoch);
         let graces = self.core.lock().graces.clone().filter(|(epoch, _)| Some(*epoch) == data_epoch);
         reply.graces = graces.and_then(|(_, graces)| graces.report(Instant::now()));
-        let ages = self.machine.expirations.ages().report(Instant::now());
+        reply.ages = self.machine.expirations.ages().report(Instant::now());
+        reply.downtime = self.downtime();
 
         // The promise is on disk before the response, or a restart would let an older leader back in.
         self.sync_terms().await?;
-        Ok(encode(&PromiseReply { ages, ..reply }))
+        Ok(encode(&reply))
     }
 
     /// Rejects a leader with another `CLUSTER_NAME`, unless the data here shows that this node's is not the

@@ -3,15 +3,18 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::super::disk::FollowerDisk;
 use super::FollowerNode;
+use crate::machine::ages_file::{AgesOf, SAVE_INTERVAL, SavedAges};
+use crate::replication::outcome::millis;
 use crate::tasks::spawn_background_thread;
+use crate::wire::Downtime;
 
 /// The time after which a failed checkpoint is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// The time between two records of the ages. A crash makes keys expire this much later at most, beside the time that the node is down.
+/// The time between two records of the ages in the journal, which unlike the file `ages` outlasts a power cut.
 const AGES_EVERY: Duration = Duration::from_secs(2);
 
 impl FollowerNode {
@@ -23,6 +26,12 @@ impl FollowerNode {
                 sleep(AGES_EVERY).await;
                 disk.record_ages(&self.core.lock().follower);
                 disk.forget_removed_files().await;
+            }
+        };
+        let save_ages = async {
+            loop {
+                sleep(SAVE_INTERVAL).await;
+                self.save_ages(disk).await;
             }
         };
         let write_checkpoints = async {
@@ -37,12 +46,34 @@ impl FollowerNode {
             biased;
             reason = disk.write_journal() => reason,
             never = record_ages => never,
+            never = save_ages => never,
             never = write_checkpoints => never,
         };
         tracing::error!(
             "{reason}: the node stops, and the others continue; free or replace the disk, and start it again"
         );
         self.env.tasks.cancel();
+    }
+
+    /// Saves the ages with the wall time, while any key expires. A store that waits for a leader keeps its file,
+    /// so that its downtime goes on.
+    async fn save_ages(&self, disk: &FollowerDisk) {
+        let saved = {
+            let follower = &self.core.lock().follower;
+            let Some((_, epoch, _)) = follower.complete() else { return };
+            let Some(ages) = follower.ages(Instant::now()) else { return };
+            SavedAges::new(AgesOf { cluster_id: None, epoch: Some(epoch) }, ages, (self.env.unix_ms)())
+        };
+        disk.ages.save(saved).await;
+    }
+
+    /// The time since the ages were saved, unless a leader has brought this node up to date since.
+    pub(super) fn downtime(&self) -> Option<Downtime> {
+        if !self.core.lock().follower.is_loaded() {
+            return None;
+        }
+        let downtime = self.saved_ages.downtime((self.env.unix_ms)())?;
+        Some(Downtime { ages: self.saved_ages.ages.clone(), ms: millis(downtime) })
     }
 
     async fn attempt_checkpoint(&self, disk: &FollowerDisk) -> io::Result<()> {
@@ -86,6 +117,7 @@ impl FollowerNode {
             );
         }
         disk.record_stop(&self.core.lock().follower);
+        self.save_ages(disk).await;
         if let Err(error) = self.machine.hash_check.save().await {
             tracing::error!("{error}: empty DATA_DIR before this node is started again");
         }
