@@ -1,4 +1,5 @@
-//! Where a token's view of the past begins: at the moment when this node first loaded its name.
+//! Where a token's view of the past begins: at the moment when this node first loaded its name with
+//! these prefixes.
 //!
 //! A node that lags, or is cut off, gets changes from before that moment later. So the position is taken once it has
 //! caught up.
@@ -15,7 +16,7 @@ use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::tokens::Tokens;
+use super::tokens::{Record, Tokens};
 
 /// How long a file waits for its node to catch up, so that a new token's own writes are above its floor. The file may also revoke a token.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
@@ -33,20 +34,28 @@ pub(crate) struct Reached {
     pub index: u64,
 }
 
-/// The names that were added while the node runs. A revoked one stays, for its requests in flight.
+/// A token's name and prefixes. A rotation keeps both, whereas other prefixes have a past that the name has not seen.
+type Scope = (String, Option<Vec<String>>);
+
+fn scope(record: &Record) -> Scope {
+    (record.name.clone(), record.prefixes.clone())
+}
+
+/// The names that were added, or got other prefixes, while the node runs. A revoked one stays, for its
+/// requests in flight.
 #[derive(Default)]
-pub(super) struct AddedNames(Mutex<HashMap<String, Loaded>>);
+pub(super) struct AddedNames(Mutex<HashMap<Scope, Loaded>>);
 
 impl AddedNames {
-    /// Records the names that only `new` has. This must come before its tokens are accepted. Blocks.
+    /// Records the scopes that only `new` has. This must come before its tokens are accepted. Blocks.
     pub(super) fn note(&self, old: &Tokens, new: &Tokens, now: impl Fn() -> Loaded) {
-        let known = BTreeSet::from_iter(old.names());
-        let added = Vec::from_iter(new.names().filter(|name| !known.contains(name)));
+        let known = BTreeSet::from_iter(old.records().map(scope));
+        let added = Vec::from_iter(new.records().map(scope).filter(|scope| !known.contains(scope)));
         if added.is_empty() {
             return;
         }
         let loaded = now();
-        self.0.lock().extend(added.into_iter().map(|name| (name.to_owned(), loaded.clone())));
+        self.0.lock().extend(added.into_iter().map(|scope| (scope, loaded.clone())));
 
         // The timer is in a task, which a shutdown cancels. On this thread, a shutdown would make it panic.
         let mut waiting = JoinSet::new();
@@ -54,7 +63,7 @@ impl AddedNames {
         Handle::current().block_on(waiting.join_next());
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<Loaded> {
-        self.0.lock().get(name).cloned()
+    pub(super) fn get(&self, record: &Record) -> Option<Loaded> {
+        self.0.lock().get(&scope(record)).cloned()
     }
 }

@@ -10,7 +10,7 @@
 //! accept.rs        the handshake of an accepted connection
 //! client.rs        what a command trusts
 //! tokens.rs        `AUTH_FILE` and `CLUSTER_TOKEN`, and what a token grants
-//! floor.rs         when the name of a token was first loaded
+//! floor.rs         when the name and prefixes of a token were first loaded
 //! upkeep.rs        applies changed files, and finds what has stopped working
 //! issue.rs         makes CAs and certificates
 //! save.rs          replaces a file atomically
@@ -92,7 +92,7 @@ pub struct Settings {
     pub(crate) allows_plain_peers: bool,
     /// `AUTH_FILE`.
     pub(crate) tokens: Vec<Source>,
-    /// The node listens beyond loopback, and has no `ALLOW_ANONYMOUS`.
+    /// The node has a secret cluster token, and no `ALLOW_ANONYMOUS=1`.
     pub(crate) closes_without_file: bool,
     /// `CLUSTER_TOKEN`.
     pub cluster_token: Option<String>,
@@ -208,9 +208,9 @@ impl Security {
         self.0.tokens.as_ref()?.get().find(token)
     }
 
-    /// When the name of this token was loaded, unless that was at the start.
+    /// When the name of this token was loaded with its prefixes, unless that was at the start.
     pub(crate) fn loaded(&self, grant: &Grant) -> Option<Loaded> {
-        self.0.added_names.get(&grant.record.name)
+        self.0.added_names.get(&grant.record)
     }
 
     pub(crate) fn has_cluster_token(&self) -> bool {
@@ -275,7 +275,7 @@ impl Security {
         let risks = [
             (
                 self.authenticates_clients(),
-                "anybody who reaches it can read and delete every key (unset ALLOW_ANONYMOUS)",
+                "anybody who reaches it can read and delete every key (set a secret CLUSTER_TOKEN, without ALLOW_ANONYMOUS=1)",
             ),
             (self.serves_https(), "clients talk to it in clear text (set TLS_CERT)"),
             (self.requires_peer_tls(), "nodes may talk in clear text (set PEER_TLS_CERT)"),

@@ -203,9 +203,9 @@ impl Tokens {
         Ok(Tokens { listed: tokens, digest, warnings })
     }
 
-    /// The names of the tokens. One that is being rotated comes twice.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.listed.values().map(|listed| &*listed.0.record.name)
+    /// The lines of the tokens. A name that is being rotated comes twice.
+    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.listed.values().map(|listed| &listed.0.record)
     }
 
     pub(super) fn count(&self) -> usize {

@@ -95,6 +95,39 @@ fn a_new_token_sees_only_what_follows_and_a_rotation_keeps_that() {
     }
 }
 
+/// Keeps out a token that inherits the floor of its name, because the node has loaded both changes at once.
+/// Shows G32.
+#[test]
+fn a_name_that_gets_other_prefixes_sees_only_what_follows() {
+    for mode in MODES {
+        let mut secured = Secured::configured(mode, &[]);
+        let caller = secured.caller("ci", "read", &["builds/"]);
+        secured.start();
+        let leader = secured.wait_whole(&secured.root);
+        write(&secured, leader, "/write", "prod/password", "SECRET");
+        let last = write(&secured, leader, "/write", "prod/password", "kept");
+
+        let draft = secured.path("draft");
+        fs::copy(secured.path("tokens"), &draft).unwrap();
+        secured.command(&["token", "revoke", "--file", &draft, "--name", "ci"]);
+        let token = secured.command(&[
+            "token", "new", "--file", &draft, "--name", "ci", "--role", "read", "--prefix", "prod/",
+        ]);
+        fs::rename(draft, secured.path("tokens")).unwrap();
+        let caller = caller.with_token(Some(token.trim()));
+        wait_until_known(&secured, &caller);
+        until("it has a floor", || caller.try_json(secured.node(leader), "/history"));
+
+        for nth in 0..3 {
+            let seen = past(&secured, nth, &caller, last);
+            assert!(!seen.contains("SECRET"), "{mode} n{nth}: {seen}");
+        }
+        write(&secured, leader, "/write", "prod/password", "next");
+        let history = caller.done(secured.node(leader), "GET /history", "").to_string();
+        assert!(history.contains("kept"), "{mode}: {history}");
+    }
+}
+
 /// Shows G32.
 #[test]
 fn what_a_node_replays_or_has_missed_is_from_before_its_start() {
