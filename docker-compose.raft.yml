@@ -34,10 +34,10 @@ x-settings: &settings
   PORT: ${MEMBER_PORT:-5000}
   QUORATE_URL: http://127.0.0.1:${MEMBER_PORT:-5000}
   PEERS: n0:${MEMBER_PORT:-5000},n1:${MEMBER_PORT:-5000},n2:${MEMBER_PORT:-5000},n3:${MEMBER_PORT:-5000},n4:${MEMBER_PORT:-5000}
+  # With local-only, clients need no token, which suits the ports below on 127.0.0.1. Before you publish one
+  # elsewhere, see docs/compose.md#serve-other-machines.
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
-  # Clients need no token, because the ports below are on 127.0.0.1. Before you publish one elsewhere, see
-  # docs/compose.md#serve-other-machines.
-  ALLOW_ANONYMOUS: ${ALLOW_ANONYMOUS:-1}
+  ALLOW_ANONYMOUS: ${ALLOW_ANONYMOUS:-}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
   # An empty value is the node's default. The prefix keeps out what a shell has for other programs, such as LOG.

@@ -37,10 +37,10 @@ x-node: &node
 
 x-settings: &settings
   DATA_DIR: /data
+  # With local-only, clients need no token, which suits the ports below on 127.0.0.1. Before you publish one
+  # elsewhere, see docs/compose.md#serve-other-machines.
   CLUSTER_TOKEN: ${CLUSTER_TOKEN:-local-only}
-  # Clients need no token, because the ports below are on 127.0.0.1. Before you publish one elsewhere, see
-  # docs/compose.md#serve-other-machines.
-  ALLOW_ANONYMOUS: ${ALLOW_ANONYMOUS:-1}
+  ALLOW_ANONYMOUS: ${ALLOW_ANONYMOUS:-}
   ALLOW_FAULTS: ${ALLOW_FAULTS:-0}
   CONSUL_API: ${CONSUL_API:-0}
   # An empty value is the node's default. The prefix keeps out what a shell has for other programs, such as LOG.

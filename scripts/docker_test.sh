@@ -57,7 +57,7 @@ export LEADER_PORT=${ports[0]} FOLLOWER1_PORT=${ports[1]} FOLLOWER2_PORT=${ports
 export FOLLOWER4_PORT=${ports[4]} FOLLOWER5_PORT=${ports[5]} ALLOW_FAULTS=1
 export N0_PORT=${ports[6]} N1_PORT=${ports[7]} N2_PORT=${ports[8]} N3_PORT=${ports[9]} N4_PORT=${ports[10]}
 export RESTORE_FROM=
-unset QUORATE_TOKEN
+unset QUORATE_TOKEN CLUSTER_TOKEN ALLOW_ANONYMOUS
 # Meant for other programs. Each would stop a node.
 export LOG=/var/log/other.log BACKUP_DIR=s3://other WRITE_TIMEOUT=30
 

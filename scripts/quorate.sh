@@ -7,7 +7,7 @@
 #
 # The container sees only the working directory, and reads standard input only for the argument `-`.
 # With rootless Docker, set QUORATE_CONTAINER_USER=0, so that it can write there.
-# QUORATE_URL is ignored. QUORATE_TOKEN and QUORATE_CA are passed on for a cluster with TLS.
+# QUORATE_URL is ignored. QUORATE_TOKEN is passed on, and for a cluster with TLS also QUORATE_CA.
 
 if [ "${BASH_SOURCE[0]:-}" = "$0" ]; then
   # shellcheck source=scripts/lib/help.sh
@@ -118,8 +118,9 @@ quorate() {
   image=${QUORATE_IMAGE:-$(docker container inspect --format '{{.Config.Image}}' "$node")}
 
   credentials=(--env CLUSTER_TOKEN=local-only)
-  if [[ ${urls:-$default_url} == https:* && -n ${QUORATE_TOKEN:-} ]]; then
-    credentials=(--env QUORATE_TOKEN --env QUORATE_CA)
+  if [[ -n ${QUORATE_TOKEN:-} ]]; then
+    credentials=(--env QUORATE_TOKEN)
+    if [[ ${urls:-$default_url} == https:* ]]; then credentials+=(--env QUORATE_CA); fi
   fi
 
   if [[ $input == false && -t 1 && -t 2 ]]; then tty=true; fi

@@ -15,7 +15,7 @@
 # It starts a cluster with the image in QUORATE_IMAGE, if that is set in the shell or in .env. Otherwise it
 # first runs `docker compose build leader`.
 #
-# With docker-compose.tls.yml or ALLOW_ANONYMOUS=0, it needs QUORATE_TOKEN: a token that may write (docs/compose.md).
+# With docker-compose.tls.yml or a CLUSTER_TOKEN, it needs QUORATE_TOKEN: a token that may write (docs/compose.md).
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
 . "$(dirname "$0")/lib/help.sh"

@@ -16,7 +16,7 @@ scrape_configs:
     # For a cluster with TLS (docs/security.md), remove the marks.
     #scheme: https
     #tls_config: { ca_file: ca.pem }
-    # A node that listens beyond loopback serves its metrics only for a token. This one is compose's default.
+    # A node with a secret CLUSTER_TOKEN serves its metrics only for a token. This one is compose's default.
     # For your own cluster, use the file instead, with a token of the role `read`, or CLUSTER_TOKEN if there is
     # no AUTH_FILE.
     authorization:

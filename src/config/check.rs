@@ -68,7 +68,7 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors, available: usize) -> 
     // Certificates then identify the nodes, and tokens the operators.
     security.cluster_token =
         check.cluster_token(host, security.requires_peer_tls() && !security.tokens.is_empty());
-    security.closes_without_file = !check.switch(&ALLOW_ANONYMOUS) && !host.to_canonical().is_loopback();
+    security.closes_without_file = check.closes_without_file(&security);
     check.check_security(&security, role != Some(NodeRole::Member) || check.given(&PEERS).is_some());
     let advertise = check.advertise(role, host);
     let limits = check.limits(role);

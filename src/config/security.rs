@@ -5,6 +5,9 @@ use super::raw::names::*;
 use super::values::Check;
 use crate::security::{Settings, Source};
 
+/// The default token of the compose files, which everybody knows.
+const PUBLIC_TOKEN: &str = "local-only";
+
 /// Returns true if the value is the contents of a PEM file, which may be a private key.
 pub(super) fn is_pem(value: &str) -> bool {
     value.contains("-----BEGIN")
@@ -54,6 +57,24 @@ impl Check<'_> {
         sources
     }
 
+    /// Returns true if the cluster's token protects the keys too. A file's always does, because it may change.
+    pub(super) fn closes_without_file(&mut self, settings: &Settings) -> bool {
+        if self.switch(&ALLOW_ANONYMOUS) {
+            return false;
+        }
+
+        let token = settings.cluster_token.as_deref();
+        let is_public = token == Some(PUBLIC_TOKEN);
+        if is_public && self.given(&ALLOW_ANONYMOUS).is_some() && !self.errors.has(&ALLOW_ANONYMOUS) {
+            let problem = format!(
+                "{PUBLIC_TOKEN} is no secret, so it cannot keep clients out as ALLOW_ANONYMOUS=0 asks: give all \
+                 nodes a secret, such as the output of `openssl rand -hex 32`"
+            );
+            self.errors.push(&CLUSTER_TOKEN, None, problem);
+        }
+        (token.is_some() && !is_public) || !settings.cluster_token_file.is_empty()
+    }
+
     /// The rules that join these settings with others. `has_peers`: this node cannot do its work alone.
     pub(super) fn check_security(&mut self, settings: &Settings, has_peers: bool) {
         for setting in [FOLLOWERS, PEERS, ADVERTISE] {
@@ -99,6 +120,7 @@ mod tests {
             ("AUTH_FILE=f", "with AUTH_FILE nodes must prove"),
             (&format!("AUTH_FILE=f PEER_TLS=prefer {PEER}"), "with AUTH_FILE nodes must prove"),
             (&format!("HOST=0.0.0.0 {PEER}"), "CLUSTER_TOKEN: it is not set"),
+            ("CLUSTER_TOKEN=local-only ALLOW_ANONYMOUS=0", "CLUSTER_TOKEN: local-only is no secret"),
             ("ADVERTISE=https://a:1", "only http"),
             ("TLS_CERT=c TLS_KEY=-----BEGIN-secret", "TLS_KEY: it must name a file"),
         ] {

@@ -81,7 +81,7 @@ class Cluster:
     def start_quorum(self, program, has_disks, settings):
         ports = free_ports(6)
         shared = {"CLUSTER_TOKEN": self.token, "BACKUP_DIR": f"{self.folder.name}/backups", "log": self.log,
-                  "CONSUL_API": "1"}
+                  "CONSUL_API": "1", "ALLOW_ANONYMOUS": "1"}
 
         def node(name, port, **own):
             data = f"{self.folder.name}/{name}" if has_disks else ":memory:"
@@ -104,7 +104,7 @@ class Cluster:
             own = {"DATA_DIR": f"{self.folder.name}/node{nth}", "BACKUP_DIR": f"{self.folder.name}/backups",
                    "BOOTSTRAP": str(int(nth == 1)), "ELECTION_TIMEOUT_MAX": "500ms"}
             self.nodes.append(Node(program, f"node{nth}", port, self.log, MODE="raft", PEERS=peers,
-                                   CLUSTER_TOKEN=self.token, **own, **settings))
+                                   CLUSTER_TOKEN=self.token, ALLOW_ANONYMOUS="1", **own, **settings))
 
     def wait_until_ready(self):
         end = time.monotonic() + 20

@@ -1,9 +1,13 @@
-//! A node beyond loopback without `AUTH_FILE`: it asks every client for `CLUSTER_TOKEN`.
+//! A node with `CLUSTER_TOKEN` and without `AUTH_FILE`: it asks every client for that token.
 
 use super::{Caller, MODES, Secured, TOKEN_FILE};
+use crate::support::command::run;
+use crate::support::members::Members;
 use crate::support::processes::{TOKEN, until};
 
 const BEYOND_LOOPBACK: (&str, &str) = ("HOST", "0.0.0.0");
+/// The default, which the nodes of other tests do not have.
+const CLOSED: (&str, &str) = ("ALLOW_ANONYMOUS", "");
 const WRITE: &str = r#"{"key":"k","value":"secret"}"#;
 
 fn holder() -> Caller {
@@ -22,7 +26,7 @@ fn start(secured: &mut Secured) -> usize {
 #[test]
 fn a_stranger_gets_nothing_and_is_told_which_token_to_send() {
     for mode in MODES {
-        let mut secured = Secured::new(mode, &[BEYOND_LOOPBACK, ("CONSUL_API", "1")]);
+        let mut secured = Secured::new(mode, &[CLOSED, ("CONSUL_API", "1")]);
         let leader = start(&mut secured);
         holder().done(secured.node(leader), "POST /write", WRITE);
 
@@ -60,10 +64,32 @@ fn allow_anonymous_opens_only_the_keys_and_only_without_a_file() {
     assert_eq!(stranger.ask(secured.node(1), "GET /read?key=k", "").0, 401);
 }
 
+#[test]
+fn a_token_in_a_file_protects_the_keys_too() {
+    let mut secured = Secured::new("quorum", &[CLOSED, ("CLUSTER_TOKEN", "")]);
+    std::fs::write(secured.path("cluster"), TOKEN).unwrap();
+    secured.use_files(1, &[("CLUSTER_TOKEN_FILE", "cluster")]);
+    secured.cluster.nodes[1].start();
+
+    until("the token is accepted", || holder().try_json(secured.node(1), "/api/whoami"));
+    assert_eq!(Caller::default().ask(secured.node(1), "GET /data", "").0, 401);
+}
+
+#[test]
+fn the_token_of_the_compose_files_neither_protects_the_keys_nor_pretends_to() {
+    let public = ("CLUSTER_TOKEN", "local-only");
+    let members = Members::started(1, &[CLOSED, public]);
+    Caller::default().done(&members.nodes[0], "POST /write", WRITE);
+    assert_eq!(Caller::default().ask(&members.nodes[0], "GET /backup", "").0, 401);
+
+    let (code, _, stderr) = run(&["serve"], &[("ROLE", "follower"), public, ("ALLOW_ANONYMOUS", "0")]);
+    assert!(code == 2 && stderr.contains("local-only is no secret"), "{code}: {stderr}");
+}
+
 /// A cluster is like this while it is upgraded.
 #[test]
 fn closed_and_open_nodes_relay_to_each_other_and_apply_a_retry_once() {
-    let mut secured = Secured::new("raft", &[BEYOND_LOOPBACK]);
+    let mut secured = Secured::new("raft", &[CLOSED]);
     secured.cluster.nodes[0].set("ALLOW_ANONYMOUS", "1");
     start(&mut secured);
 

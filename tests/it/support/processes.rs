@@ -137,8 +137,13 @@ impl Process {
             log_reader: None,
         };
         let number = process.port.number.to_string();
-        let always =
-            [("HOST", "127.0.0.1"), ("CLUSTER_TOKEN", TOKEN), ("RECOVERY_WAIT", "1s"), ("PORT", &number)];
+        let always = [
+            ("HOST", "127.0.0.1"),
+            ("CLUSTER_TOKEN", TOKEN),
+            ("ALLOW_ANONYMOUS", "1"),
+            ("RECOVERY_WAIT", "1s"),
+            ("PORT", &number),
+        ];
         for (name, value) in always.iter().chain(env) {
             process.set(name, value);
         }

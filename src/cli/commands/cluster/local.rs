@@ -206,6 +206,7 @@ impl LocalCluster {
             ("HOST", "127.0.0.1".to_owned()),
             ("PORT", port.to_string()),
             ("CLUSTER_TOKEN", self.cluster_token.clone()),
+            ("ALLOW_ANONYMOUS", "1".to_owned()),
             ("LOG", options.log.clone()),
             // Each would otherwise count on all of the machine's memory.
             ("MAX_MEMORY_BYTES", format_size(memory_of_each(options.followers + 1))),

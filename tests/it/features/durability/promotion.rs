@@ -41,6 +41,7 @@ fn a_replacement_takes_a_followers_settings_but_not_while_the_old_leader_respond
         ("NODE_ID_IF_UNSET", "f2"),
         ("WRITE_QUORUM", "1"),
         ("CLUSTER_TOKEN", TOKEN),
+        ("ALLOW_ANONYMOUS", "1"),
         ("DATA_DIR", directory.to_str().unwrap()),
     ];
     let _promoted =
