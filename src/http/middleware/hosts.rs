@@ -1,14 +1,24 @@
-//! Keeps pages of other sites out of a node: the defence against DNS rebinding.
+//! Keeps pages of other sites out of a node: the defence against DNS rebinding, and against probes for keys.
 //!
 //! A page of any site may give its own name the address of this node, even one that listens on loopback alone, and the browser
 //! then takes the node for a part of that site. Such a request still has the site's name in `Host`. So a request that a browser
 //! sends must name this node by an address, or by a name that is its own. Programs are not asked: nobody can make them send
 //! requests by showing them a page.
 
-use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderName};
 
 use crate::http::codec::error::{ApiError, Code};
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
+
+/// Returns true if a page of another site loads the response without CORS, as a script element does. The page
+/// cannot read it, but the element's `load` or `error` event would tell whether a key exists.
+fn is_embedded(headers: &HeaderMap) -> bool {
+    headers.get(FETCH_SITE).is_some_and(|site| site == "cross-site")
+        && headers.get(FETCH_MODE).is_some_and(|mode| mode == "no-cors")
+}
 
 /// Returns true if a browser sends the request to a name that is not this node's. `allowed` are the names under which browsers may
 /// open it.
@@ -31,12 +41,18 @@ fn is_foreign(allowed: &[String], headers: &HeaderMap) -> bool {
 /// and without `sec-fetch-site`. A page can neither set nor remove `sec-` headers, and its browser sends both to a secure origin and
 /// neither to any other. A preflight may have the mode alone, but it has an `origin`.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
-    let is_node_fetch = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    let is_node_fetch = headers.contains_key(FETCH_MODE) && !headers.contains_key(FETCH_SITE);
     headers.contains_key(ORIGIN) || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_fetch)
 }
 
-/// The error for a request with these headers, if it is foreign.
+/// The error for a request with these headers, if it is embedded or foreign.
 pub(crate) fn rejection(allowed: &[String], headers: &HeaderMap) -> Option<ApiError> {
+    if is_embedded(headers) {
+        let message = "a page of another site must use CORS: add its origin to CORS_ORIGINS, and call fetch \
+                       without no-cors; nothing was done";
+        return Some(ApiError::new(Code::Forbidden, message));
+    }
+
     is_foreign(allowed, headers).then(|| {
         let name = headers.get(HOST).and_then(|host| host.to_str().ok()).map_or("", without_port);
         let advice = "add it to ALLOWED_HOSTS, or use localhost or an address";
