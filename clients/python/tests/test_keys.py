@@ -88,7 +88,7 @@ def test_an_increment_counts_from_zero_and_returns_the_entry(store, key):
 def test_an_increment_keeps_the_expiry_or_the_lease(store, key):
     store.increment(key, ttl=600)
     store.increment(key, ttl="1h")
-    store.increment(key)
+    assert 300 < store.increment(key).ttl < 700
     assert 300 < store.get(key).ttl < 700
     with store.lease(600) as lease:
         store.put(key, 0, lease=lease)

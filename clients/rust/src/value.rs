@@ -78,8 +78,8 @@ pub struct Entry {
     pub value: Value,
     /// The version of its last write, for a compare-and-swap.
     pub version: u64,
-    /// What was left of its TTL when it was read. Only [`get`](crate::Client::get) and a listing with [`expiry`](crate::List::expiry)
-    /// tell it.
+    /// What was left of its TTL when it was read. Only [`get`](crate::Client::get),
+    /// [`increment`](crate::Client::increment) and a listing with [`expiry`](crate::List::expiry) tell it.
     #[serde(default, rename = "expires_in_ms", deserialize_with = "milliseconds")]
     pub ttl: Option<Duration>,
 }

@@ -21,9 +21,6 @@ use crate::input::{Content, to_utf8};
 use crate::store::{ClientTransaction, OpLeases, Transaction};
 use crate::wire::Epoch;
 
-/// How a condition is sent.
-const CONDITION_PLACE: &str = "/write?if_version=1; /txn takes other conditions";
-
 /// The limits of JSON.
 #[derive(Clone, Copy)]
 pub(crate) struct Bounds {
@@ -48,16 +45,19 @@ pub(crate) struct WriteBody<'a> {
     /// `keep_ttl`, which counts in the body as it does in the query.
     #[schema(ignore)]
     pub(crate) keeps_ttl: bool,
-    /// The error for the first other field that must not be ignored.
+    /// It has an `op` that is not null.
     #[schema(ignore)]
-    misplaced: Option<String>,
+    has_op: bool,
+    /// The first other field that is not null.
+    #[schema(ignore)]
+    unknown: Option<Cow<'a, str>>,
 }
 
 /// A string that is copied only if it has escapes.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-// Not derived, because that would hide the names of unknown fields.
+// Not derived, because an unknown field may be null.
 impl<'de> Deserialize<'de> for WriteBody<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(WriteBodyVisitor)
@@ -74,8 +74,9 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
-        let (mut key, mut value, mut bytes, mut misplaced) = (None, None, None, None);
+        let (mut key, mut value, mut bytes, mut unknown) = (None, None, None, None);
         let mut keeps_ttl = false;
+        let mut has_op = false;
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
                 "key" if key.is_some() => return Err(de::Error::duplicate_field("key")),
@@ -84,9 +85,10 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
                 "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
                 "value" => value = Some(fields.next_value()?),
                 "value_base64" => bytes = Some(fields.next_value::<&RawValue>()?),
-                "keep_ttl" => keeps_ttl = fields.next_value::<&RawValue>()?.get() == "true",
+                "keep_ttl" => keeps_ttl = fields.next_value::<Option<bool>>()?.unwrap_or(false),
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
-                other => misplaced = misplaced.or_else(|| check_field(other).err()),
+                "op" => has_op = true,
+                _ => unknown = unknown.or(Some(name)),
             }
         }
 
@@ -101,53 +103,51 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
             value,
             value_base64,
             keeps_ttl,
-            misplaced,
+            has_op,
+            unknown,
         })
     }
 }
 
-/// Unknown fields are ignored, but not one that asks for a condition or a guarantee, however it is spelt.
-fn check_field(name: &str) -> Result<(), String> {
-    let plain = name.replace(['_', '-'], "").to_ascii_lowercase();
-    // `if_exists` and `ifExists`, but not `iface`.
-    let is_if = plain.starts_with("if") && !name.chars().nth(2).is_some_and(|next| next.is_ascii_lowercase());
-    let place = match &*plain {
-        "quorum" => "/write?quorum=1",
-        "durability" => "/write?durability=disk",
-        "ttl" | "ttlms" | "expiresinms" => "/write?ttl=30s",
-        "lease" => "/write?lease=ID",
-        "consistency" | "minversion" | "minacks" => "/read?key=k&min_version=1",
-        "idempotencykey" => {
-            return Err(format!("`{name}` belongs in the header idempotency-key, not in the body"));
-        }
-        "ifversion" | "ifmatch" | "ifnonematch" | "expectedversion" | "prevversion" | "prevvalue"
-        | "prevexist" | "version" => CONDITION_PLACE,
-        _ if is_if => CONDITION_PLACE,
-        _ => return Ok(()),
-    };
-    Err(format!("`{name}` belongs in the query, not in the body, as in {place}"))
+/// The error for a field that the route does not take. It may be a condition or a TTL, so it is never ignored.
+fn unknown_field(name: &str) -> String {
+    format!(
+        "unknown field `{name}`: nothing was done; options belong in the query, as in /write?ttl=30s&if_version=0"
+    )
 }
 
-/// The same for a body that is otherwise ignored, whatever it is.
+/// Rejects the fields of a body that is otherwise ignored, whatever it is.
 pub(crate) fn check_ignored(body: &[u8]) -> Result<(), String> {
     let body = to_utf8(body, Content::Json).unwrap_or_default();
     let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(&body).unwrap_or_default();
-    fields.iter().filter(|(_, value)| value.is_some()).try_for_each(|(name, _)| check_field(name))
+    fields.iter().find(|(_, value)| value.is_some()).map_or(Ok(()), |(name, _)| Err(unknown_field(name)))
 }
 
 impl<'a> WriteBody<'a> {
-    /// Reads and checks a body, all but the presence of `value`.
+    /// Reads and checks a body, all but the fields that depend on its route.
     pub(crate) fn parse(
         body: &'a [u8],
         key_bytes_max: usize,
         bounds: Bounds,
     ) -> Result<WriteBody<'a>, String> {
         let parsed: WriteBody<'a> = object(body, bounds)?;
-        if let Some(problem) = parsed.misplaced {
-            return Err(problem);
+        if let Some(name) = &parsed.unknown {
+            return Err(unknown_field(name));
         }
         check_key(&parsed.key, key_bytes_max)?;
         Ok(parsed)
+    }
+
+    /// Rejects the fields that only a write takes, or only `/api/command`.
+    pub(crate) fn check_fields(&self, op: CommandOp, is_command: bool) -> Result<(), String> {
+        let is_write = op == CommandOp::Write;
+        let fields = [
+            ("op", self.has_op && !is_command),
+            ("value", !is_write && self.value.is_some_and(|value| value.get() != "null")),
+            ("value_base64", !is_write && self.value_base64.is_some()),
+            ("keep_ttl", !is_write && self.keeps_ttl),
+        ];
+        fields.iter().find(|(_, is_unknown)| *is_unknown).map_or(Ok(()), |(name, _)| Err(unknown_field(name)))
     }
 }
 
@@ -196,6 +196,7 @@ pub(crate) fn parse_transaction(
 
 /// An epoch to give up.
 #[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct RecoverRequest {
     /// The epoch as `/health` of the recovering leader shows it: `number-id`.
     #[schema(value_type = String)]
@@ -414,7 +415,7 @@ mod tests {
             assert_eq!((&*parsed.key, parsed.value.unwrap().get()), ("k\n", value));
         }
         assert!(parse(r#"{"key":"k"}"#).unwrap().value.is_none());
-        assert!(parse(r#"{"key":"k","note":5}"#).is_ok(), "members nobody knows are ignored");
+        assert!(parse(r#"{"key":"k","note":null}"#).is_ok(), "a struct may send null for what is not set");
     }
 
     #[test]
@@ -450,7 +451,7 @@ mod tests {
                 "a number has 21 characters, more than the 20 that MAX_NUMBER_CHARS allows, at line 2 column 12",
             ),
             (r#"{"key":"k","value":-1.000000000000000e-9}"#, "a number has 21 characters"),
-            (r#"{"key":"k","value":1,"quorum":3}"#, "/write?quorum=1"),
+            (r#"{"key":"k","value":1,"nx":false}"#, "unknown field `nx`"),
             (r#"{"key":"k","value":1,"if_version":0}"#, "in the query"),
             (r#"{"key":"k","value":1,"ttl":"5s"}"#, "/write?ttl=30s"),
         ] {

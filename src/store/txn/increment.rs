@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{Transaction, TransactionOp};
 use crate::store::{Change, Draft, Key, RetryKey, Ttl, Value};
 
+/// The bytes of a value that an error quotes.
+const QUOTED_BYTES_MAX: usize = 40;
+
 /// Adds to the integer that a key holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,7 +35,8 @@ impl Increment {
         let old: i64 = match held.as_ref().and_then(|held| held.change.value()) {
             None => 0,
             Some(value) => value.as_str().parse().map_err(|_| {
-                format!("the value of {key:?} is no integer of 64 bits, such as 7: nothing was stored")
+                let held = describe(value.as_str());
+                format!("{key:?} holds {held}, which is no integer of 64 bits, such as 7: nothing was stored")
             })?,
         };
         let new = old.checked_add(*by).ok_or_else(|| {
@@ -47,4 +51,12 @@ impl Increment {
         ];
         Ok(Transaction { then, retry: retry.clone(), ..Transaction::default() })
     }
+}
+
+/// The beginning of a value, for an error. A string is called one, because `"41"` looks like a number.
+fn describe(json: &str) -> String {
+    let kind = if json.starts_with('"') { "the string " } else { "" };
+    let quoted = &json[..json.floor_char_boundary(QUOTED_BYTES_MAX)];
+    let rest = if quoted.len() < json.len() { "…" } else { "" };
+    format!("{kind}{quoted}{rest}")
 }

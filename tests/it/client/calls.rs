@@ -13,10 +13,20 @@ in_both_modes!(
     keys_are_written_read_and_deleted,
     the_history_has_the_replaced_values_in_pages,
     an_update_keeps_the_expiry_and_can_abort,
+    an_increment_tells_the_time_that_is_left,
     a_transaction_that_writes_reads_a_large_value,
     locks_are_shared_with_the_commands,
     a_lease_is_kept_alive_and_takes_its_keys_along
 );
+
+fn an_increment_tells_the_time_that_is_left(cluster: Store) {
+    let store = builder([cluster.nodes[cluster.leader()].url()]).build().unwrap();
+    run(async {
+        assert_eq!(store.increment("n", 1).await.unwrap().ttl, None);
+        let left = store.increment("n", 1).ttl(HOUR).await.unwrap().ttl.unwrap();
+        assert!(HOUR / 2 < left && left <= HOUR, "{left:?}");
+    });
+}
 
 fn keys_are_written_read_and_deleted(cluster: Store) {
     // Through one follower, which may have to name the leader.

@@ -65,7 +65,8 @@ fn check_expiry(cluster: &Cluster, writer: usize) {
         ("/write?ttl=soon", "ttl"),
         ("/delete?ttl=5s", "a delete takes effect at once"),
     ] {
-        let answer = node.post(target, &json!({"key": "long", "value": 1})).unwrap();
+        let value = target.starts_with("/write").then_some(1);
+        let answer = node.post(target, &json!({"key": "long", "value": value})).unwrap();
         assert_eq!(answer.status, 400, "{target}");
         assert!(answer.body["message"].as_str().unwrap().contains(expected), "{answer:?}");
     }

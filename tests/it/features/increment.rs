@@ -40,11 +40,56 @@ fn a_counter_begins_at_zero_and_takes_only_integers() {
         }
         for body in [
             json!({"key": "m", "by": "1"}),
+            json!({"key": "m", "by": null}),
             json!({"key": "m", "value": 1}),
             json!({"key": "_quorate/retry/x"}),
         ] {
             assert_eq!(node.post("/increment", &body).unwrap().status, 400, "{body}");
         }
+    });
+}
+
+#[test]
+fn the_error_shows_the_beginning_of_what_the_key_holds() {
+    in_both_modes(&[], |cluster, _, other| {
+        let node = &cluster.nodes[other];
+        for (value, shown) in [
+            (json!("41"), r#"holds the string "41", which"#),
+            (json!(1.5), "holds 1.5, which"),
+            (json!("ü".repeat(1000)), "üü…, which"),
+        ] {
+            node.write("", "n", &value);
+            let rejected = node.post("/increment", &json!({"key": "n"})).unwrap().body;
+            let message = rejected["message"].as_str().unwrap();
+            assert!(message.contains(shown) && message.len() < 200, "{message}");
+        }
+    });
+}
+
+/// Keeps out a member that responds before it has applied the increment that begins a window.
+#[test]
+fn the_response_has_the_time_that_is_left_of_the_window() {
+    in_both_modes(&[], |cluster, _, other| {
+        let node = &cluster.nodes[other];
+        let left = |query: &str, key: &str| {
+            let response = node.post(&format!("/increment{query}"), &json!({"key": key})).unwrap().ok();
+            response.get("expires_in_ms").map(|left| left.as_u64().unwrap())
+        };
+        assert_eq!(left("", "for ever"), None);
+
+        for nth in 0..20 {
+            for query in ["?ttl=10m", "?ttl=1h", ""] {
+                let left = left(query, &format!("window/{nth}"));
+                assert!(left.is_some_and(|left| (500_000..=600_000).contains(&left)), "{query}: {left:?}");
+            }
+        }
+        for _ in 0..2 {
+            let response = send_with_key(node, "POST", "/increment?ttl=1m", "once", r#"{"key":"n"}"#).json();
+            assert!(response["value"] == 1 && response["expires_in_ms"].is_u64(), "{response}");
+        }
+        node.post("/delete", &json!({"key": "n"})).unwrap().ok();
+        let response = send_with_key(node, "POST", "/increment?ttl=1m", "once", r#"{"key":"n"}"#).json();
+        assert_eq!(response["expires_in_ms"], 0, "{response}");
     });
 }
 

@@ -49,7 +49,7 @@ fn check_encodings(url: &str) {
         assert_eq!(ok(send(url, "PUT /kv/k", FORM, &body))["value"], json!([1]));
     }
     for body in saved(r#"{"if_version":999}"#) {
-        assert_rejected(send(url, "DELETE /kv/k", JSON, body), 400, "belongs in the query");
+        assert_rejected(send(url, "DELETE /kv/k", JSON, body), 400, "belong in the query");
     }
     let [utf8, utf16, _] = saved("ü");
     let labelled = "content-type: text/plain; charset=UTF-16\r\n";
@@ -158,7 +158,8 @@ fn requests_are_understood_in_quorum_mode() {
     check_retries(url);
     assert_eq!(cluster.ask(0, &["get", "w", "--min-acks", "all"]).1, "1\n");
     for request in ["POST /write?lease=1", "PUT /kv/k?lease=1", "POST /api/command?lease=1"] {
-        assert_rejected(send(url, request, JSON, r#"{"op":"write","key":"k","value":1}"#), 400, "lease");
+        let op = if request.contains("command") { r#""op":"write","# } else { "" };
+        assert_rejected(send(url, request, JSON, format!(r#"{{{op}"key":"k","value":1}}"#)), 400, "lease");
     }
     let headers = format!("{JSON}authorization: Bearer {}\r\n", cluster.token);
     assert_eq!(ok(send(url, "PUT /config", &headers, r#"{"write_quorum":"all"}"#))["write_quorum"], 3);
@@ -279,7 +280,7 @@ fn quotes_around_a_directory_or_the_token_are_named() {
 #[test]
 fn a_write_rejects_an_expiry_or_a_version_in_its_body() {
     let cluster = crate::support::processes::Cluster::start(1, 1, &[]);
-    for (field, place) in [("ttl_ms", "?ttl="), ("expires_in_ms", "?ttl="), ("version", "?if_version=")] {
+    for (field, place) in [("ttl_ms", "?ttl="), ("expires_in_ms", "?ttl="), ("version", "if_version=")] {
         let body = format!(r#"{{"key":"k","value":1,"{field}":5000}}"#);
         let (status, text) = cluster.nodes[0].text("POST", "/write", Some(&body));
         assert!(status == 400 && text.contains(place), "{field}: {text}");

@@ -259,7 +259,7 @@ async fn a_command_is_answered_like_the_route_it_stands_for() {
     }
     one["version"] = json!(2);
     assert_eq!(one, other);
-    let read = cluster.post(0, "/api/command", r#"{"op":"read","key":"k","value":"passed over"}"#).await;
+    let read = cluster.post(0, "/api/command", r#"{"op":"read","key":"k","value":null}"#).await;
     assert_eq!(read, cluster.get(0, "/read?key=k").await);
     assert_eq!(read.0, 200);
     let (status, answer) = cluster.post(0, "/api/command?quorum=1", r#"{"op":"delete","key":"k"}"#).await;

@@ -148,7 +148,7 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
             ("/txn", "value_base64", json!(""), b""),
             ("/write", "value", json!({"$text": "abc"}), br#"{"$text":"abc"}"#),
         ] {
-            let write = json!({"op": "write", "key": "k", field: sent});
+            let write = json!({"op": (route != "/write").then_some("write"), "key": "k", field: sent});
             let body = if route == "/txn" { json!({"then": [write]}) } else { write };
             let written = node.post(route, &body).unwrap().ok();
             let before = written["version"].as_u64().unwrap() - 1;

@@ -129,9 +129,13 @@ fn check_conditions(node: &Process) {
     let status = |method, target: &str, header: &str, body: &str| {
         ask(node.addr(), method, target, &format!("{JSON}{header}\r\n"), body).status
     };
-    let write = r#"{"op":"write","key":"c","value":1}"#;
+    let write = r#"{"key":"c","value":1}"#;
+    let command = r#"{"op":"write","key":"c","value":1}"#;
+    let delete = r#"{"key":"c"}"#;
     let mut names = 0..;
-    for (method, target) in [("PUT", "/kv/c"), ("POST", "/write"), ("POST", "/api/command")] {
+    for (method, target, body) in
+        [("PUT", "/kv/c", write), ("POST", "/write", write), ("POST", "/api/command", command)]
+    {
         for is_idempotent in [false, true] {
             for (header, expected) in [
                 ("if-match: *", 412),
@@ -144,21 +148,39 @@ fn check_conditions(node: &Process) {
             ] {
                 let name = is_idempotent.then(|| format!("\r\nidempotency-key: {}", names.next().unwrap()));
                 let headers = format!("{header}{}", name.unwrap_or_default());
-                assert_eq!(status(method, target, &headers, write), expected, "{target} {headers}");
+                assert_eq!(status(method, target, &headers, body), expected, "{target} {headers}");
             }
             for (header, expected) in [("if-match: \"999\"", 412), ("if-match: *", 200), ("if-match: *", 404)]
             {
-                assert_eq!(status("POST", "/delete", header, write), expected, "{header}");
+                assert_eq!(status("POST", "/delete", header, delete), expected, "{header}");
             }
         }
     }
     let version = ask(node.addr(), "PUT", "/kv/c", JSON, "1").json()["version"].clone();
-    for field in ["ifVersion", "if-match", "if", "IF_VERSION", "ifNotExists", "expected_version", "TTL"] {
-        for target in ["/write", "/delete", "/api/command"] {
-            let body = json!({"op": "write", "key": "c", "value": 2, field: 0});
-            assert_eq!(node.post(target, &body).unwrap().status, 400, "{target} {field}");
+    for field in ["if_version", "ifNotExists", "ttl_seconds", "expires_in", "cas", "nx"] {
+        for (method, target, body) in [
+            ("POST", "/write", json!({"key": "c", "value": 2, field: 0})),
+            ("POST", "/delete", json!({"key": "c", field: 0})),
+            ("POST", "/api/command", json!({"op": "write", "key": "c", "value": 2, field: 0})),
+            ("DELETE", "/kv/c", json!({field: 0})),
+        ] {
+            let (status, text) = node.text(method, target, Some(&body.to_string()));
+            assert!(
+                status == 400 && text.contains(field) && text.contains("in the query"),
+                "{target}: {text}"
+            );
         }
-        assert_eq!(node.text("DELETE", "/kv/c", Some(&json!({field: 0}).to_string())).0, 400, "{field}");
+    }
+    // Fields that only another route knows, and one of the wrong type.
+    for (target, body) in [
+        ("/write", json!({"op": "delete", "key": "c", "value": 2})),
+        ("/write", json!({"key": "c", "value": 2, "keep_ttl": "true"})),
+        ("/delete", json!({"key": "c", "value": 2})),
+        ("/delete", json!({"key": "c", "keep_ttl": true})),
+        ("/api/command", json!({"op": "delete", "key": "c", "value_base64": "AA"})),
+        ("/api/command", json!({"op": "read", "key": "c", "value": 2})),
+    ] {
+        assert_eq!(node.post(target, &body).unwrap().status, 400, "{target} {body}");
     }
     for header in ["if-version: 999", "if-unmodified-since: Thu, 01 Jan 2015 00:00:00 GMT"] {
         for (method, target) in [("PUT", "/kv/c"), ("DELETE", "/kv/c"), ("POST", "/write")] {
@@ -166,10 +188,10 @@ fn check_conditions(node: &Process) {
         }
     }
     assert_eq!(
-        node.post("/write", &json!({"key": "d", "value": 1, "iface": 0, "if": null})).unwrap().status,
+        node.post("/write", &json!({"key": "d", "value": 1, "op": null, "if": null})).unwrap().status,
         200
     );
-    assert_eq!(status("POST", "/txn", "if-match: \"999\"", &format!(r#"{{"then":[{write}]}}"#)), 400);
+    assert_eq!(status("POST", "/txn", "if-match: \"999\"", &format!(r#"{{"then":[{command}]}}"#)), 400);
     let read = format!("/kv/c?min_version={version}");
     for (tags, expected) in [
         (format!("\"x\", \"{version}\""), 200),
@@ -200,6 +222,25 @@ fn a_condition_is_honoured_or_rejected_on_every_route() {
         r#"{"to":"n0"}"#,
     );
     assert!(transfer.status == 400 && transfer.body.contains("if-match"), "{}", transfer.body);
+}
+
+/// Keeps out a page that tells 200 from 404 by the events of a script element.
+#[test]
+fn a_page_of_another_site_does_not_learn_whether_a_key_exists() {
+    let cluster = Cluster::start(1, 1, &[("CONSUL_API", "1")]);
+    let node = &cluster.nodes[0];
+    node.write("", "k", 1);
+    let status = |target: &str, site: &str, mode: &str| {
+        let headers = format!("sec-fetch-site: {site}\r\nsec-fetch-mode: {mode}\r\n");
+        ask(node.addr(), "GET", target, &headers, "").status
+    };
+
+    for target in ["/kv/k", "/kv/missing", "/read?key=k", "/v1/kv/k?raw"] {
+        assert_eq!(status(target, "cross-site", "no-cors"), 403, "{target}");
+    }
+    for (site, mode) in [("cross-site", "cors"), ("cross-site", "navigate"), ("same-origin", "no-cors")] {
+        assert_eq!(status("/kv/k", site, mode), 200, "{site} {mode}");
+    }
 }
 
 #[test]

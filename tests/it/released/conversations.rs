@@ -117,10 +117,18 @@ fn replay(mode: &str) {
     let steps =
         |text: &str| serde_json::from_str::<BTreeMap<String, Vec<Step>>>(text).unwrap().remove(mode).unwrap();
     // Excuses name a step with its recorded address.
-    let found = steps(&recorded)
-        .into_iter()
-        .zip(steps(&moved))
-        .map(|(named, step)| (named.name, step.replay(&nodes)));
+    let has_excuses = release.directory.join("excused.json").exists();
+    let excuses: Value = if has_excuses { release.json("excused.json") } else { Value::Null };
+    let found = steps(&recorded).into_iter().zip(steps(&moved)).map(|(named, step)| {
+        let found = step.replay(&nodes);
+        // Later steps expect the data of a write that is rejected now.
+        if let Some(body) = excuses[format!("{mode}: {}", named.name)]["instead"].as_str()
+            && let Action::Request { node, method, target, headers, .. } = &step.action
+        {
+            assert_eq!(nodes.send(node - 1, method, target, headers, Some(body)).status, 200, "{body}");
+        }
+        (named.name, found)
+    });
     release.assert_excused(mode, found);
 }
 

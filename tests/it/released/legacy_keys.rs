@@ -75,7 +75,7 @@ fn delete_all(nodes: &Nodes, expected: &mut Expected) {
         let delete = json!({"op": "delete", "key": key});
         assert_eq!(nodes.post("/write", &json!({"key": key, "value": 1})).status, 400);
         let response = match nth % 5 {
-            0 => nodes.post("/delete", &delete),
+            0 => nodes.post("/delete", &json!({"key": key})),
             1 => nodes.send(0, "DELETE", &format!("/kv/{}", encoded(&key)), &Headers::new(), None),
             2 => nodes.post("/api/command", &delete),
             3 => nodes.post("/txn", &json!({"then": [delete]})),
@@ -85,7 +85,7 @@ fn delete_all(nodes: &Nodes, expected: &mut Expected) {
             }
         };
         assert_eq!(response.status, 200, "{key}: {response:?}");
-        assert_eq!(nodes.post("/delete", &delete).status, 404, "{key}");
+        assert_eq!(nodes.post("/delete", &json!({"key": key})).status, 404, "{key}");
         expected.data.remove(&key);
         expected.deleted.push(key);
     }

@@ -24,7 +24,8 @@ class HasId(Protocol):
 class Entry:
     """A key that exists. `version` is that of its last write, and the `if_version` of a compare-and-swap.
 
-    `ttl` is the seconds that the key had left. `get`, `update` and `list(expiry=True)` tell it; `==` ignores it.
+    `ttl` is the seconds that the key had left. `get`, `increment`, `update` and `list(expiry=True)` tell it;
+    `==` ignores it.
     """
 
     key: str

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::conditions;
 use super::idempotency::{retry_key, transact_once};
-use super::read_write::{Stored, WriteResponse};
+use super::read_write::{Stored, WriteResponse, time_left};
 use super::reserved::check_change;
 use crate::http::Api;
 use crate::http::codec::error::{ApiError, Code};
@@ -22,8 +22,8 @@ use crate::http::openapi::errors::WriteErrors;
 use crate::http::openapi::parameters::{
     IdempotencyKey, RetryAge, Trace, WithDurability, WithTtl, WriteQuorum,
 };
-use crate::replication::outcome::Request;
-use crate::store::{Change, Increment, Ttl, Value};
+use crate::replication::outcome::{ReadError, ReadOptions, Request};
+use crate::store::{Change, Increment, TransactionResult, Ttl, Value, Version};
 
 /// A change of a counter.
 #[derive(Deserialize, ToSchema)]
@@ -33,10 +33,16 @@ struct IncrementRequest {
     #[schema(example = "visits")]
     key: String,
     /// The integer to add, which may be negative; 1 if it is not given.
-    by: Option<i64>,
+    // No `Option`, because JavaScript sends NaN as null.
+    #[serde(default = "one")]
+    by: i64,
 }
 
-/// Add to the integer of a key, atomically. The response has the new `value`.
+fn one() -> i64 {
+    1
+}
+
+/// Add to the integer of a key, atomically. The response has the new `value`, and `expires_in_ms` if the key has a TTL.
 ///
 /// A missing key counts as 0. The key keeps its expiry or lease, and `ttl` applies only if it has neither. A value that is no
 /// integer, or an overflow of a signed integer of 64 bits, is 400, and nothing is stored. With an `idempotency-key`, it counts once.
@@ -57,7 +63,7 @@ pub(crate) async fn increment(
     let retry = retry_key(&api, &head, &body)?.map(|retry| *retry);
 
     let request = Request {
-        action: Increment { key: key.as_str().into(), by: by.unwrap_or(1), ttl, retry }.into(),
+        action: Increment { key: key.as_str().into(), by, ttl, retry }.into(),
         quorum: query.quorum("quorum")?,
         durability: query.durability()?,
         is_traced: query.flag("trace")?,
@@ -66,11 +72,26 @@ pub(crate) async fn increment(
     let written = transact_once(&api, request).await?;
 
     let outcome = written.transaction.as_deref();
-    let Some(value) = outcome.and_then(|outcome| outcome.results.last()?.value.as_ref()) else {
+    let counter = outcome.and_then(|outcome| outcome.results.last());
+    let Some(TransactionResult { version, value: Some(value) }) = counter else {
         return Err(ApiError::new(Code::Internal, "the leader has not reported the counter's value"));
     };
-    let mut response =
-        Stored::new(&api, &written, traced_since).respond(&key, Some(value), BytesAs::of(&query)?);
+    let stored = Stored::new(&api, &written, traced_since);
+    let expires_in_ms = time_left_after(&api, &key, *version).await;
+
+    let mut response = stored.respond(&key, Some(value), BytesAs::of(&query)?, expires_in_ms);
     mark_replayed(&mut response, outcome.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
+}
+
+/// The milliseconds that a counter has left after its write at `version`, if it expires. The write's outcome is
+/// replicated and replayed, so it cannot hold a time.
+async fn time_left_after(api: &Api, key: &str, version: Version) -> Option<u64> {
+    // The read waits a while for a write that this node has forwarded. An older copy may be of an earlier window.
+    match api.replication.read(key, ReadOptions::default()).await {
+        Ok(found) if found.version >= version => time_left(api, key, &found),
+        // The window has ended during the commit.
+        Err(ReadError::KeyNotFound) if api.replication.applied().version >= version => Some(0),
+        _ => None,
+    }
 }

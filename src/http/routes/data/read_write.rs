@@ -55,6 +55,9 @@ pub(crate) struct WriteResponse<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     value_base64: Option<RawBase64<'a>>,
+    /// Only from `/increment`: the time that a key with a TTL has left on this node, also in a replay; 0 if it is gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_in_ms: Option<u64>,
     #[serde(flatten)]
     #[schema(inline)]
     stored: Stored<'a>,
@@ -107,9 +110,8 @@ struct AckResponse {
 /// a delete. `/txn`, `/delete_prefix` and changes of leases, members, faults and `/config` reject both headers with 400. These
 /// routes and writes also reject the headers `if-version`, `if`, and `if-unmodified-since` without `if-match`.
 ///
-/// **Misplaced fields.** These are 400 in the body of `/write`, `/delete`, `/api/command` and `DELETE /kv/{key}`, in snake, kebab
-/// or camel case: `if`, `if_…`, `expected_version`, `prev_version`, `prev_value`, `prev_exist`, `quorum`, `durability`, `ttl`,
-/// `ttl_ms`, `expires_in_ms`, `version`, `lease`, `consistency`, `min_version`, `min_acks` and `idempotency_key`.
+/// **Unknown fields.** One that is not null is 400 in the body of `/write`, `/delete`, `/api/command` and
+/// `DELETE /kv/{key}`. Options belong in the query.
 ///
 /// **Retries.** An `idempotency-key` has 1 to 128 characters, in quotes if there are spaces. A success, a 412 and the 404 of a
 /// delete or a lease are replayed, also by a full store; only `acks` and `node_id` may differ. A 507 is not remembered. The same
@@ -131,7 +133,7 @@ pub(crate) async fn write(
     State(api): State<Arc<Api>>,
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
-    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Write)?).await
+    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Write, false)?).await
 }
 
 /// A delete.
@@ -151,7 +153,7 @@ pub(crate) async fn delete(
     State(api): State<Arc<Api>>,
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
-    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Delete)?).await
+    store(&api, KeyChange::of_body(&api, &head, &body, CommandOp::Delete, false)?).await
 }
 
 /// The parameters of a write beside key and value.
@@ -222,12 +224,19 @@ pub(crate) struct KeyChange {
 }
 
 impl KeyChange {
-    fn of_body(api: &Api, head: &Parts, body: &[u8], op: CommandOp) -> Result<KeyChange, ApiError> {
+    fn of_body(
+        api: &Api,
+        head: &Parts,
+        body: &[u8],
+        op: CommandOp,
+        is_command: bool,
+    ) -> Result<KeyChange, ApiError> {
         let retry = retry_key(api, head, body)?;
         let mut options = WriteParameters::parse(head)?;
 
         let parsed = WriteBody::parse(body, api.limits.max_key_bytes, api.bounds())?;
-        options.keeps_ttl |= parsed.keeps_ttl && op == CommandOp::Write;
+        parsed.check_fields(op, is_command)?;
+        options.keeps_ttl |= parsed.keeps_ttl;
         if parsed.value_base64.is_some() {
             options.bytes_as = BytesAs::Base64;
         }
@@ -273,7 +282,8 @@ pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, Api
     };
 
     let stored = Stored::new(api, &written, traced_since);
-    let mut response = stored.respond(&key, value.as_ref().filter(|_| options.echoes), options.bytes_as);
+    let mut response =
+        stored.respond(&key, value.as_ref().filter(|_| options.echoes), options.bytes_as, None);
     mark_replayed(&mut response, written.transaction.is_some_and(|outcome| outcome.is_replayed));
     Ok(response)
 }
@@ -299,7 +309,13 @@ impl<'a> Stored<'a> {
     }
 
     /// The response to a write or a delete, with `value` if there is one to show.
-    pub(super) fn respond(self, key: &str, value: Option<&Value>, bytes_as: BytesAs) -> Response {
+    pub(super) fn respond(
+        self,
+        key: &str,
+        value: Option<&Value>,
+        bytes_as: BytesAs,
+        expires_in_ms: Option<u64>,
+    ) -> Response {
         let status = SuccessStatus::Success;
         let Some(value) = value else {
             return serialized(&DeleteResponse { status, key, stored: self }, key.len());
@@ -307,7 +323,7 @@ impl<'a> Stored<'a> {
 
         let value_base64 = bytes_as.base64(value);
         let shown = value_base64.is_none().then_some(Raw(value));
-        let response = WriteResponse { status, key, value: shown, value_base64, stored: self };
+        let response = WriteResponse { status, key, value: shown, value_base64, expires_in_ms, stored: self };
         serialized_with(&response, key.len(), value)
     }
 }
@@ -475,7 +491,7 @@ pub(crate) async fn command(
 ) -> Result<Response, ApiError> {
     match json::parse_op(&body, api.bounds())? {
         op @ (CommandOp::Write | CommandOp::Delete) => {
-            let stored = store(&api, KeyChange::of_body(&api, &head, &body, op)?).await;
+            let stored = store(&api, KeyChange::of_body(&api, &head, &body, op, true)?).await;
             if stored.as_ref().is_err_and(|error| error.reason().is_some()) {
                 api.traffic.count_unavailable_command();
             }
@@ -488,6 +504,7 @@ pub(crate) async fn command(
                 &["quorum", "min_acks", "min_version", "consistency", "base64"],
             )?;
             let parsed = WriteBody::parse(&body, api.limits.max_key_bytes, api.bounds())?;
+            parsed.check_fields(CommandOp::Read, true)?;
             look_up(&api, &parsed.key, &query).await
         }
     }

@@ -49,6 +49,7 @@ mod origin;
 mod proposing;
 pub(crate) mod sampling;
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -260,6 +261,11 @@ impl Writes {
                 let request = Request { quorum: write.quorum, ..Request::new(action) };
                 let result = self.enqueue(request, deadline, Some((id, origin.settled)), write.late_since).await;
                 if let (Some(trace), Err(Failed { error, .. })) = (&write.traceparent, &result) {
+                    let error: &dyn Display = match error {
+                        // Its message may quote a value.
+                        WriteFailure::Invalid(_) => &"see the response",
+                        other => other,
+                    };
                     tracing::debug!(trace_id = trace.id(), from = %id.origin, %error, "forwarded write failed");
                 }
 

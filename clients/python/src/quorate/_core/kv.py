@@ -191,7 +191,7 @@ def increment(
     It is one request, however many callers share the key. The key keeps its expiry or its lease, and `ttl` applies only
     if it has neither. A value that is no integer, or a result beyond 64 signed bits, raises `Rejected`.
 
-    The entry has no `ttl`: `get` tells it.
+    The entry's `ttl` is the seconds that the key has left, as for a `Retry-After` header.
     """
     if not isinstance(by, int) or isinstance(by, bool):
         raise TypeError(f"by must be an int, not {type(by).__name__}")
@@ -199,7 +199,7 @@ def increment(
     query = {"ttl": duration_text(ttl), "quorum": quorum, "durability": durability}
     request = Request("/increment", query, encode_object(key=key, by=by), key=key)
     done = yield from session.change(request, idempotency_key, session.deadline(timeout))
-    return Entry(key, done["value"], done["version"])
+    return decode_entry(key, done)
 
 
 def update(
