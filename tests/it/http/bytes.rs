@@ -179,6 +179,7 @@ fn every_route_takes_base64_and_gives_it_to_those_who_ask() {
         for unused in [json!(""), Value::Null] {
             let body = json!({"key": "both", "value": 1, "value_base64": unused});
             assert_eq!(post("/write", &body)["value"], 1);
+            let body = json!({"key": "both", "value": null, "value_base64": unused});
             assert_eq!(post("/delete", &body)["status"], "success");
         }
         for (sent, stored) in

@@ -72,20 +72,21 @@ fn check_every_read(nodes: &Nodes, mode: &str, expected: &Expected) {
 /// Deletes them by all routes in turn.
 fn delete_all(nodes: &Nodes, expected: &mut Expected) {
     for (nth, key) in legacy_keys(expected).into_iter().enumerate() {
+        let body = json!({"key": key});
         let delete = json!({"op": "delete", "key": key});
         assert_eq!(nodes.post("/write", &json!({"key": key, "value": 1})).status, 400);
         let response = match nth % 5 {
-            0 => nodes.post("/delete", &json!({"key": key})),
+            0 => nodes.post("/delete", &body),
             1 => nodes.send(0, "DELETE", &format!("/kv/{}", encoded(&key)), &Headers::new(), None),
             2 => nodes.post("/api/command", &delete),
             3 => nodes.post("/txn", &json!({"then": [delete]})),
             _ => {
-                assert_eq!(post_once(nodes, &format!("delete-{nth}"), "/delete", &delete).status, 200);
-                post_once(nodes, &format!("delete-{nth}"), "/delete", &delete)
+                assert_eq!(post_once(nodes, &format!("delete-{nth}"), "/delete", &body).status, 200);
+                post_once(nodes, &format!("delete-{nth}"), "/delete", &body)
             }
         };
         assert_eq!(response.status, 200, "{key}: {response:?}");
-        assert_eq!(nodes.post("/delete", &json!({"key": key})).status, 404, "{key}");
+        assert_eq!(nodes.post("/delete", &body).status, 404, "{key}");
         expected.data.remove(&key);
         expected.deleted.push(key);
     }
