@@ -154,6 +154,16 @@ impl Expirations {
         self.0.deadlines.lock().left(key, Instant::now())
     }
 
+    /// The time that this very version of a key has left.
+    pub(crate) fn left_of(&self, entry: &Entry) -> Option<Duration> {
+        let deadlines = self.0.deadlines.lock();
+        let (_, version) = deadlines.of_key(&entry.key)?;
+        if version != entry.version {
+            return None;
+        }
+        deadlines.left(&entry.key, Instant::now())
+    }
+
     /// The version of a key whose time is over.
     pub(crate) fn overdue(&self, key: &str) -> Option<Version> {
         self.0

@@ -34,7 +34,7 @@ use crate::http::turns::{SMALL_BYTES_MAX, bulk_turn};
 use crate::machine::Machine;
 use crate::reason::Reason;
 use crate::replication::outcome::{Guarantees, Reads, millis};
-use crate::store::{Entry, Key, Store, Ties, Version, is_shown};
+use crate::store::{Entry, Key, Ties, Version, is_shown};
 
 /// Pages of a listing that are read in one go: their texts are shared with the store, not copied.
 const PAGES_AT_ONCE: usize = 16;
@@ -246,16 +246,15 @@ pub(crate) struct Scan {
 /// Tells when the keys of a listing end.
 struct Expiry {
     ties: Ties,
-    store: Arc<Store>,
     machine: Machine,
 }
 
 impl Expiry {
-    /// A version that was replaced since the listing began has no deadline any more, and shows its whole TTL.
+    /// A version without a deadline shows its whole TTL. It was replaced since the listing began, or another
+    /// thread has only just stored it.
     fn time_left(&self, entry: &Entry) -> Option<u64> {
-        let (ttl, left) = (entry.change.ttl()?, self.machine.time_left(&entry.key));
-        let is_current = self.store.get(&entry.key).is_some_and(|held| held.version == entry.version);
-        Some(millis(left.filter(|_| is_current).unwrap_or(ttl.duration())))
+        let ttl = entry.change.ttl()?;
+        Some(millis(self.machine.expirations.left_of(entry).unwrap_or(ttl.duration())))
     }
 }
 
@@ -291,7 +290,7 @@ impl Scan {
                 return Ok((store.open_listing(&prefix, after, preserved_bytes_max), None));
             }
             let (view, ties) = store.open_listing_with_ties(&prefix, after, preserved_bytes_max);
-            Ok((view, Some(Expiry { ties, store, machine: api.machine.clone() })))
+            Ok((view, Some(Expiry { ties, machine: api.machine.clone() })))
         };
         let caller = api.caller();
         // Most listings are short: a few pages are all of them, or more than was asked for. Nothing can be preserved for long here.
@@ -432,7 +431,7 @@ mod tests {
     use crate::config::Limits;
     use crate::http::state::listing::Listings;
     use crate::http::turns::{Turns, Work};
-    use crate::store::{Change, Value};
+    use crate::store::{Change, Store, Value};
     use crate::tasks::Tasks;
 
     /// Keeps out a listing of a few directories that reads a million keys in one step, and costs its leader the lease.
