@@ -521,8 +521,7 @@ fn every_node_shows_the_leader_s_log_in_quorum_mode() {
     assert_eq!(lines[0][2..], ["1", "committed", "write", r#""a\u0007""#, "null"], "{log}");
     assert_eq!(lines[1][2..], ["2", "committed", "delete", r#""a\u0007""#, "-"], "{log}");
     let (code, stdout, stderr) = cluster.ask(1, &["log"]);
-    assert_eq!((code, stdout), (0, log), "{stderr}");
-    assert!(stderr.contains(&format!("is not the leader; asking {}", cluster.nodes[0].1)), "{stderr}");
+    assert_eq!((code, stdout, &*stderr), (0, log, ""));
 }
 
 /// A health check that is a usage error calls every container unhealthy.

@@ -119,9 +119,8 @@ impl Round<'_> {
                 _ => {}
             }
             match self.race.successor() {
-                Some(next) if is_lead => {
-                    self.nodes.notify(&format!("{} is not the leader; asking {next}", node.url))
-                }
+                // A follower that names its leader is no failure, and cron would mail a notice.
+                Some(_) if is_lead => {}
                 // Its own words, that nothing was stored, would mislead.
                 Some(next) if sent.is_ok() && self.is_open() => {
                     let code = failure.code().unwrap_or("an error");
