@@ -104,7 +104,7 @@ mod tests {
         let names = prop::sample::select(vec![
             r#""$serde_json::private::RawValue""#,
             r#""\u0024serde_json::private::RawValue""#,
-            r#""$serde_json\u003A:private::RawValu\u0065""#,
+            r#""$serde_json\u003A:private::Raw\u0056alue""#,
             r#""$serde_json::private::RawValues""#,
             r#""{\"$serde_json::private::RawValue\":1}""#,
             r#""\ud800{""#,
