@@ -35,10 +35,10 @@ pub(crate) struct Reached {
 }
 
 /// A token's name and prefixes. A rotation keeps both, whereas other prefixes have a past that the name has not seen.
-type Scope = (String, Option<Vec<String>>);
+type Scope = (String, Option<BTreeSet<String>>);
 
 fn scope(record: &Record) -> Scope {
-    (record.name.clone(), record.prefixes.clone())
+    (record.name.clone(), record.prefixes.clone().map(BTreeSet::from_iter))
 }
 
 /// The names that were added, or got other prefixes, while the node runs. A revoked one stays, for its
