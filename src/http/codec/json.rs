@@ -112,7 +112,8 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
 /// The error for a field that the route does not take. It may be a condition or a TTL, so it is never ignored.
 fn unknown_field(name: &str) -> String {
     format!(
-        "unknown field `{name}`: nothing was done; options belong in the query, as in /write?ttl=30s&if_version=0"
+        "unknown field `{name}`: nothing was done; options belong in the query, as in /write?ttl=30s&if_version=0, \
+         and an idempotency key in its header"
     )
 }
 
