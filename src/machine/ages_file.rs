@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use crate::observe::REPEATED;
 use crate::storage::Directory;
 use crate::storage::disk::Disk;
-use crate::store::{AgeReport, Checksum};
+use crate::store::{AgeReport, Checksum, Downtime};
 use crate::wire::Epoch;
 
 const FILE: &str = "ages";
@@ -60,9 +60,12 @@ impl SavedAges {
         SavedAges { format: FORMAT, of, ages, saved_unix_ms: Some(unix_ms + 1) }
     }
 
-    /// The time since they were saved, if the file says. It is only as right as the wall clock.
-    pub(crate) fn downtime(&self, unix_ms: u64) -> Option<Duration> {
-        Some(Duration::from_millis(unix_ms.saturating_sub(self.saved_unix_ms?)))
+    /// The ages with the time since they were saved, if the file says. It is only as right as the wall clock.
+    pub(crate) fn downtime(&self, unix_ms: u64) -> Downtime {
+        Downtime {
+            ages: self.ages.clone(),
+            ms: self.saved_unix_ms.map(|saved| unix_ms.saturating_sub(saved)),
+        }
     }
 }
 
@@ -79,12 +82,10 @@ impl AgesFile {
         AgesFile { directory, disk, turn: Mutex::default() }
     }
 
-    /// What the file says of this data: nothing, if it is missing, damaged, or about other data.
-    pub(crate) async fn load(&self, of: AgesOf) -> SavedAges {
+    /// What the file says of this data: nothing, if it is missing, damaged, or about other data. Blocks.
+    pub(crate) fn load(&self, of: &AgesOf) -> SavedAges {
         let path = self.directory.path().join(FILE);
-        let loaded = self.disk.work(move || read(&path, &of)).await;
-        loaded.unwrap_or_else(|error| {
-            let path = self.directory.path().join(FILE);
+        read(&path, of).unwrap_or_else(|error| {
             tracing::warn!("{} is ignored: {error}; TTLs may start over, no data is lost", path.display());
             SavedAges::default()
         })
@@ -161,7 +162,7 @@ mod tests {
 
         fs::write(&path, fixture).unwrap();
         let saved = read(&path, &of_cluster("c")).unwrap();
-        assert_eq!((saved.downtime(u64::MAX), saved.ages), (None, ages()));
+        assert_eq!((saved.downtime(u64::MAX).ms, saved.ages), (None, ages()));
         assert!(read(&path, &of_cluster("other")).unwrap().ages.is_empty());
 
         for bit in 0..fixture.len() * 8 {
@@ -184,8 +185,8 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), fixture, "{:?}", fs::read_to_string(&path));
 
         let saved = read(&path, &of_epoch(7)).unwrap();
-        assert_eq!(saved.downtime(25_000), Some(Duration::from_secs(20)));
-        assert_eq!(saved.downtime(0), Some(Duration::ZERO), "the clock was set back");
-        assert_eq!(read(&path, &of_epoch(8)).unwrap().downtime(25_000), None);
+        assert_eq!(saved.downtime(25_000).ms, Some(20_000));
+        assert_eq!(saved.downtime(0).ms, Some(0), "the clock was set back");
+        assert_eq!(read(&path, &of_epoch(8)).unwrap().downtime(25_000), Downtime::default());
     }
 }

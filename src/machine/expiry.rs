@@ -4,7 +4,7 @@
 //! A node that does not lead keeps its deadlines and does nothing. A leader that cannot delete a key tries again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -32,6 +32,8 @@ pub(crate) const DELETES_MAX: usize = 4_096;
 const LATE: Duration = Duration::from_millis(50);
 /// The time that a retry may have spent in transit, which its age does not count.
 const RETRY_TRANSIT_MAX: Duration = Duration::from_millis(500);
+/// The time for which a new leader lets clients wait while it deletes the keys that were due.
+const OVERDUE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Deadlines that are corrected before other tasks get their turn.
 const CORRECTED_AT_ONCE: usize = 1_024;
 
@@ -57,6 +59,10 @@ struct ExpirationsState {
     count: AtomicUsize,
     /// The next deadline has changed.
     changed: Notify,
+    /// Clients wait for the deletes of the keys that were due at this time.
+    overdue_at: Mutex<Option<Instant>>,
+    /// There is such a time. Every request asks, so this takes no lock.
+    has_overdue: AtomicBool,
 }
 
 impl Expirations {
@@ -124,9 +130,27 @@ impl Expirations {
         self.0.deadlines.lock().graces.spare_leases(Instant::now(), outage + GRACE_MARGIN);
     }
 
-    /// This node has begun to lead, so the keys that are due can go at once.
-    pub(crate) fn wake(&self) {
-        self.0.changed.notify_one();
+    /// This node has begun to lead. If any key is due, clients are to [wait](Self::wait_for_overdue) until those
+    /// are deleted, because they may have expired long ago.
+    pub(crate) fn delete_overdue(&self) {
+        let now = Instant::now();
+        if self.has_keys() && self.0.deadlines.lock().next_at().is_some_and(|at| at <= now) {
+            *self.0.overdue_at.lock() = Some(now);
+            self.0.has_overdue.store(true, Ordering::Release);
+            self.0.changed.notify_one();
+        }
+    }
+
+    /// Returns true while the keys of [`Self::delete_overdue`] are being deleted.
+    pub(crate) fn has_overdue(&self) -> bool {
+        self.0.has_overdue.load(Ordering::Acquire)
+    }
+
+    /// Waits until they are gone, but at most [`OVERDUE_WAIT_MAX`].
+    pub(crate) async fn wait_for_overdue(&self) {
+        while self.has_overdue() {
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Brings deadlines forward by what is known elsewhere of the versions up to `through`; those of leases only with `of_leases`.
@@ -207,6 +231,7 @@ impl Expirations {
         let (mut last, mut saw_leader_at) = (Leadership::Vacant, graces.saw_leader_at);
         deadlines.lock().graces = graces;
         loop {
+            let overdue_at = *self.0.overdue_at.lock();
             let (leadership, now) = (leadership(), Instant::now());
             let leads = leadership == Leadership::Own;
             let outage = saw_leader_at.map_or(Ttl::MAX, |at| now - at);
@@ -232,8 +257,16 @@ impl Expirations {
                 let mut deadlines = deadlines.lock();
                 let is_late = deadlines.next_at().is_some_and(|at| at + LATE <= now);
                 let window = if is_late { deletes_max } else { deletes_max.min(DELETES_ON_TIME) };
-                let due = deadlines.take_due(now, window.saturating_sub(in_flight.len()), now + RETRY_AFTER);
+                // While clients wait, no further key is taken, so that their wait ends.
+                let due_by = overdue_at.unwrap_or(now);
+                let due =
+                    deadlines.take_due(due_by, window.saturating_sub(in_flight.len()), now + RETRY_AFTER);
                 in_flight.extend(due.into_iter().map(apply));
+            }
+            if overdue_at.is_some_and(|at| !leads || in_flight.is_empty() || at + OVERDUE_WAIT_MAX <= now) {
+                *self.0.overdue_at.lock() = None;
+                self.0.has_overdue.store(false, Ordering::Release);
+                continue;
             }
             // What is due and was not taken waits for a delete in flight.
             let next_at = deadlines.lock().next_at().filter(|at| leads && *at > now);
@@ -247,7 +280,7 @@ impl Expirations {
                     yield_now().await;
                 }
                 () = self.0.changed.notified() => {}
-                () = sleep_until(look_at), if !is_idle => {}
+                () = sleep_until(look_at), if !is_idle || overdue_at.is_some() => {}
             }
             if is_idle {
                 saw_leader_at = Some(Instant::now());

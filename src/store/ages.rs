@@ -7,8 +7,8 @@
 //! Such a statement stays true, on any node of the same history. Time in transit or on disk is not counted, which makes keys late and
 //! never early. Of two statements the higher age holds.
 //!
-//! No monotonic clock runs while the whole cluster is down. So that time is taken from a wall clock, but only by a
-//! leader that starts: one wrong clock must not expire keys in a running cluster.
+//! No monotonic clock runs while the whole cluster is down. So a leader that starts takes that time from the wall
+//! clocks of the nodes that have started too ([`Ages::after_outage`]).
 //!
 //! Ages also tell whether the idempotency records that were forgotten are all older than a retry, and whether a key that
 //! was deleted would have expired by now.
@@ -51,7 +51,36 @@ impl AgeReport {
     }
 }
 
+/// What a node that has started, and has not caught up yet, knows of the time before. The default knows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Downtime {
+    /// The ages that it saved last.
+    pub ages: AgeReport,
+    /// The time since then, by its wall clock.
+    pub ms: Option<u64>,
+}
+
 impl Ages {
+    /// The ages of the versions up to `through`, from the downtimes of a quorum's nodes.
+    ///
+    /// One wrong clock must not expire keys. So a node that kept running (`None`), and has counted the time itself,
+    /// cancels them all. Otherwise the shortest downtime holds.
+    pub(crate) fn after_outage(downtimes: &[Option<Downtime>], through: Version, now: Instant) -> Ages {
+        let mut ages = Ages::default();
+        if downtimes.contains(&None) {
+            return ages;
+        }
+
+        let shortest_ms = downtimes.iter().flatten().filter_map(|downtime| downtime.ms).min();
+        let Some(saved_by) = shortest_ms.and_then(|ms| now.checked_sub(Duration::from_millis(ms))) else {
+            return ages;
+        };
+        for downtime in downtimes.iter().flatten().filter(|downtime| downtime.ms.is_some()) {
+            ages.merge(&Ages::of(&downtime.ages, saved_by), through, now);
+        }
+        ages
+    }
+
     /// From a report that was made no later than `now`.
     pub(crate) fn of(report: &AgeReport, now: Instant) -> Ages {
         let mark = |&(through, ms): &(Version, u64)| {
@@ -64,11 +93,6 @@ impl Ages {
             now,
         );
         ages
-    }
-
-    /// From a report that was saved at least `downtime` before `now`.
-    pub(crate) fn after_downtime(report: &AgeReport, downtime: Duration, now: Instant) -> Ages {
-        Ages::of(report, now.checked_sub(downtime).unwrap_or(now))
     }
 
     /// The ages at `now`.

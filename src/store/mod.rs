@@ -56,7 +56,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-pub(crate) use ages::{AgeReport, Ages};
+pub(crate) use ages::{AgeReport, Ages, Downtime};
 pub(crate) use checksum::Checksum;
 use collections::btree::OrderedMap;
 pub(crate) use collections::queue::BlockQueue;

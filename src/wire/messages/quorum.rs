@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::address::PeerUrl;
 use crate::mode::Durability;
 use crate::store::{
-    AgeReport, Change, Checksum, Companion, DeleteReason, Entry, GraceReport, Group, Key, Ttl, Value,
-    Version, json_len,
+    AgeReport, Change, Checksum, Companion, DeleteReason, Downtime, Entry, GraceReport, Group, Key, Ttl,
+    Value, Version, json_len,
 };
 use crate::wire::{Epoch, HeldState, Incarnation, Origin, Roster};
 
@@ -125,15 +125,6 @@ pub(crate) struct PromiseRequest {
     /// Only say what is held, and promise nothing. It comes with [`Epoch::ZERO`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_inquiry: bool,
-}
-
-/// The time for which a follower has had no leader, across its restart.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Downtime {
-    /// The ages that it saved last.
-    pub ages: AgeReport,
-    /// The time since then, by its wall clock.
-    pub ms: u64,
 }
 
 /// The state of a follower that promises.

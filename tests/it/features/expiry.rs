@@ -11,7 +11,7 @@ use super::leases::in_both_modes;
 use crate::support::durable::Durable;
 use crate::support::files::Folder;
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::processes::{Cluster, Process, until};
 
 fn read(node: &Process, key: &str) -> (u16, Value) {
     let answer = node.get(&format!("/read?key={key}")).unwrap();
@@ -237,34 +237,37 @@ fn keep_ttl_keeps_what_a_key_has_and_gives_others_the_ttl_or_lease_next_to_it() 
     });
 }
 
-/// Keeps out last night's session that is valid in the morning, although it was written just before the stop.
+/// Keeps out last night's session that is valid in the morning, if only for the first request, although it was
+/// written just before the stop.
 /// Shows G15.
 #[test]
-fn the_time_in_which_the_cluster_was_stopped_counts() {
+fn a_key_that_expired_while_the_cluster_was_stopped_is_gone_at_once() {
     let mut quorum = Durable::started(2, 2, &[]);
     let mut raft = Members::started(1, &[]);
-    let written = [quorum.leader(), &raft.nodes[0]].map(|node| {
-        node.write("?ttl=1h", "k", 1);
-        Instant::now()
-    });
+    for node in [quorum.leader(), &raft.nodes[0]] {
+        node.write("?ttl=1h", "long", 1);
+        node.write("?ttl=2s", "short", 1);
+    }
     quorum.stop_all();
     raft.nodes[0].stop();
 
     // The downtime is what is measured.
-    std::thread::sleep(Duration::from_secs(2));
-    quorum.start_all();
-    raft.restart(&[0]);
-    raft.nodes[0].wait_ready();
+    std::thread::sleep(Duration::from_millis(2_500));
 
-    for (node, written) in [quorum.leader(), &raft.nodes[0]].into_iter().zip(written) {
-        until("the downtime has counted", || {
-            let age = written.elapsed();
-            let left = Duration::from_millis(read(node, "k").1["expires_in_ms"].as_u64().unwrap());
-            assert!(left + written.elapsed() + TIME_LIMIT >= Duration::from_hours(1), "{left:?} are left");
-            let is_on_time = left + age <= Duration::from_hours(1) + Duration::from_secs(1);
-            is_on_time.then_some(()).ok_or(format!("{left:?} are left after {age:?}"))
+    let check = |node: &Process| {
+        let first = until("it serves", || match node.get("/read?key=short&consistency=linearizable")? {
+            response if response.status == 503 => Err(format!("{response:?}")),
+            response => Ok(response),
         });
-    }
+        assert_eq!(first.status, 404, "{first:?}");
+
+        let left = Duration::from_millis(read(node, "long").1["expires_in_ms"].as_u64().unwrap());
+        assert!((Duration::from_mins(55)..Duration::from_secs(3_598)).contains(&left), "{left:?} are left");
+    };
+    quorum.cluster.nodes.iter_mut().rev().for_each(Process::start);
+    check(quorum.leader());
+    raft.nodes[0].start();
+    check(&raft.nodes[0]);
 }
 
 /// Keeps out a restore that brings back a key which has expired since, or drops a lease and leaves its keys.

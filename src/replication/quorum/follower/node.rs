@@ -148,7 +148,7 @@ impl FollowerNode {
 
         let loaded = follower.position();
         let saved_ages = match loaded {
-            Some((epoch, _)) => disk.ages.load(AgesOf { cluster_id: None, epoch: Some(epoch) }).await,
+            Some((epoch, _)) => disk.ages.load(&AgesOf { cluster_id: None, epoch: Some(epoch) }),
             None => SavedAges::default(),
         };
         Ok(FollowerNode {

@@ -124,6 +124,7 @@ impl Leader {
 
         let has_complete = self.members(core).iter().any(Progress::is_complete);
         assert!(has_complete, "Q10: the leader would serve without a complete follower");
+        self.machine.expirations.delete_overdue();
         core.phase = Phase::Serving;
         self.is_serving.store(true, Ordering::Release);
         tracing::info!(epoch = %core.epoch, version = core.version, "the leader serves");
@@ -136,6 +137,5 @@ impl Leader {
 
         self.update_roster(core);
         self.wake_links(wanted);
-        self.machine.expirations.wake();
     }
 }

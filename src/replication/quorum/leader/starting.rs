@@ -18,8 +18,23 @@ use super::{Core, Leader, Phase};
 pub(super) const START_WAIT: Duration = Duration::from_secs(4);
 
 impl Leader {
-    /// The wait until this leader serves and `followers` are in sync, if a request should wait for that.
+    /// The wait until this leader serves, `followers` are in sync, and the keys that expired before are gone, if a
+    /// request should wait for that.
     pub(crate) fn wait_for_start(&self, followers: usize) -> Option<BoxFuture<'_, ()>> {
+        let serving = self.wait_for_followers(followers);
+        if serving.is_none() && !self.machine.expirations.has_overdue() {
+            return None;
+        }
+
+        Some(Box::pin(async move {
+            if let Some(serving) = serving {
+                serving.await;
+            }
+            self.machine.expirations.wait_for_overdue().await;
+        }))
+    }
+
+    fn wait_for_followers(&self, followers: usize) -> Option<BoxFuture<'_, ()>> {
         // It begins to serve with W followers in sync. That spares most requests the clock and the lock.
         if self.is_serving.load(Ordering::Acquire) && followers <= self.write_quorum()
             || Instant::now() >= self.start_wait_ends

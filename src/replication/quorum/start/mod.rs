@@ -15,7 +15,6 @@ mod rival;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ask::Stage;
 use futures::StreamExt;
@@ -34,10 +33,11 @@ use crate::machine::watch::Gap;
 use crate::mode::Durability;
 use crate::observe::REPEATED;
 use crate::replication::backup::version_after_loss;
+use crate::replication::outcome::millis;
 use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::store::backup::Summary;
-use crate::store::{Ages, Graces, Version};
-use crate::wire::{Downtime, Epoch, Membership, Origin, Roster};
+use crate::store::{Ages, Downtime, Graces, Version};
+use crate::wire::{Epoch, Membership, Origin, Roster};
 
 impl Leader {
     /// Starts a leader and its tasks. It recovers at once.
@@ -297,17 +297,12 @@ impl<'a> Recovery<'a> {
             ages.merge(known, version, now);
         }
 
-        // A follower that kept running has counted the time itself. Otherwise the shortest downtime holds for
-        // all, so that one clock which is ahead changes nothing.
-        let downtimes: Option<Vec<_>> = adopted.map(|url| self.downtimes.get(url)?.as_ref()).collect();
-        let downtimes = downtimes.unwrap_or_default();
-        let until_now = |(downtime, told_at): &&(Downtime, Instant)| {
-            Duration::from_millis(downtime.ms) + (now - *told_at)
+        let downtime_now = |url| {
+            let (downtime, told_at) = self.downtimes.get(url)?.clone()?;
+            Some(Downtime { ms: downtime.ms.map(|ms| ms.saturating_add(millis(now - told_at))), ..downtime })
         };
-        let shortest = downtimes.iter().map(until_now).min().unwrap_or_default();
-        for (downtime, _) in downtimes {
-            ages.merge(&Ages::after_downtime(&downtime.ages, shortest, now), version, now);
-        }
+        let downtimes = Vec::from_iter(adopted.map(downtime_now));
+        ages.merge(&Ages::after_outage(&downtimes, version, now), version, now);
         ages
     }
 

@@ -3,23 +3,26 @@
 //! A member saves the [`Ages`] of its keys in its [`AgesFile`], and asks the others for theirs. The first covers a
 //! restart of all members, the second the time for which one was away.
 //!
-//! The time for which all were down is added by the member that leads without having heard of another leader
-//! since its start. The others learn it from that one.
+//! The time for which all were down is added by a member that leads before it has caught up since its start, if a
+//! majority of the voters has only just started too. It serves nobody until the keys that expired meanwhile are
+//! gone. The others learn the ages from that leader.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::machine::ages_file::{AgesFile, AgesOf, SAVE_INTERVAL, SavedAges};
-use crate::machine::expiry::Expirations;
 use crate::machine::hash_check::PeekOrHash;
+use crate::reason::{Reason, Unavailable};
 use crate::replication::outcome::MemberView;
+use crate::replication::raft::Environment;
 use crate::replication::raft::applier::Reader;
-use crate::replication::raft::cluster::Cluster;
-use crate::store::{AgeReport, Ages};
+use crate::replication::raft::cluster::{Cluster, poll_until};
+use crate::store::{AgeReport, Ages, Downtime};
 use crate::wire::PeerPath;
 
 /// The others are asked before one in that many saves.
@@ -31,18 +34,66 @@ const START_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgesReply {
     pub ages: AgeReport,
+    /// Only until the member has caught up since its start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    downtime: Option<Downtime>,
 }
 
 /// Keeps a member's ages.
 pub(crate) struct AgeKeeper {
-    pub cluster: Arc<Cluster>,
-    pub reader: Reader,
-    pub file: AgesFile,
+    cluster: Arc<Cluster>,
+    reader: Reader,
+    file: AgesFile,
     /// The wall clock.
-    pub unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+    unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// What the file said at the start.
+    saved: SavedAges,
+    /// The saved ages are in effect, with the downtime if this member had to add it.
+    is_loaded: SetOnce<()>,
 }
 
 impl AgeKeeper {
+    /// Reads the member's file. Blocks.
+    pub(crate) fn open(cluster: Arc<Cluster>, reader: Reader, env: &Environment) -> AgeKeeper {
+        let file = AgesFile::new(cluster.database.directory().clone(), env.disk.clone());
+        let saved = file.load(&data_of(&cluster));
+        AgeKeeper { cluster, reader, file, unix_ms: env.unix_ms.clone(), saved, is_loaded: SetOnce::new() }
+    }
+
+    /// Fails while this member may hold keys that expired in a downtime, and may be the one to delete them.
+    pub(crate) fn check_expired(&self) -> Result<(), Unavailable> {
+        if self.is_loaded.initialized() || self.saved.ages.is_empty() {
+            return Ok(());
+        }
+        match self.cluster.leader() {
+            Some(leader) if !leader.is_self => Ok(()),
+            Some(_) => Err(Unavailable::new(
+                Reason::Incomplete,
+                "this leader has just started, and has yet to delete the keys that have expired: try again",
+            )),
+            None => Err(Unavailable::new(
+                Reason::NoLeader,
+                "no leader is known: an election is in progress, or no majority is up",
+            )),
+        }
+    }
+
+    /// The same check, for which it waits up to `time_limit`.
+    pub(crate) async fn wait_for_expired(&self, time_limit: Duration) -> Result<(), Unavailable> {
+        if self.check_expired().is_ok() {
+            return Ok(());
+        }
+        _ = Box::pin(timeout(time_limit, poll_until(|| self.check_expired().is_ok()))).await;
+        self.check_expired()
+    }
+
+    /// What this member tells another that asks for its ages.
+    pub(crate) fn reply(&self) -> AgesReply {
+        let ages = self.reader.machine.expirations.ages().report(Instant::now());
+        let downtime = (!self.is_loaded.initialized()).then(|| self.saved.downtime((self.unix_ms)()));
+        AgesReply { ages, downtime }
+    }
+
     /// Loads the saved ages, then exchanges and saves them while any key or idempotency record expires. Never ends.
     pub(crate) async fn run(self: Arc<Self>) {
         self.load().await;
@@ -57,10 +108,8 @@ impl AgeKeeper {
             let is_due =
                 !expirations.is_empty() || is_new(saves) || expirations.newest_aged() > saved_through;
             let is_due = is_due && self.cluster.database.directory().lost().is_none();
-
-            // The first question may reach the leader before it has added the downtime.
-            if is_due && (saves == 1 || saves % SAVES_PER_QUESTION == 0) {
-                ask_all(&self.cluster, &self.reader, expirations).await;
+            if is_due && saves % SAVES_PER_QUESTION == 0 {
+                self.ask_all().await;
             }
             _ = self.cluster.has_ages.set(());
 
@@ -75,57 +124,76 @@ impl AgeKeeper {
 
     /// Saves the ages of the last writes before a stop. A file that was not taken up yet stays as it is.
     pub(crate) async fn close(&self) {
-        if self.cluster.has_ages.initialized() && self.reader.machine.expirations.has_keys() {
+        if self.is_loaded.initialized() && self.reader.machine.expirations.has_keys() {
             self.save().await;
         }
     }
 
     /// Takes up the saved ages, once this member has caught up.
     async fn load(&self) {
-        let started_at = Instant::now();
-        let saved = self.file.load(self.data()).await;
-
         // Ages count only for versions that this member has applied: a power cut may have taken back later ones.
+        let started_at = Instant::now();
         while !self.cluster.peers.is_current() {
             sleep(START_PAUSE).await;
         }
 
+        // Whoever adds the downtime, this member may lead before the leases could be renewed.
         let expirations = &self.reader.machine.expirations;
-        let mut ages = Ages::of(&saved.ages, started_at);
-        if let Some(downtime) = saved.downtime((self.unix_ms)()) {
-            // Whoever adds the downtime, this member may lead before the leases could be renewed.
-            expirations.spare_leases(downtime);
-
-            let is_first_leader =
-                self.cluster.is_leader() && self.cluster.peers.time_since_contact().is_none();
-            if is_first_leader && downtime > started_at.elapsed() {
-                ages = Ages::after_downtime(&saved.ages, downtime, Instant::now());
-            }
+        if let Some(ms) = self.saved.downtime((self.unix_ms)()).ms {
+            expirations.spare_leases(Duration::from_millis(ms));
         }
-        expirations.learn(&ages, self.reader.applied().version, true).await;
+        expirations.learn(&Ages::of(&self.saved.ages, started_at), self.reader.applied().version, true).await;
+
+        if self.cluster.is_leader() && !self.saved.ages.is_empty() {
+            self.add_downtime().await;
+            expirations.delete_overdue();
+            expirations.wait_for_overdue().await;
+        }
+        _ = self.is_loaded.set(());
+    }
+
+    /// Adds the time for which a majority of the voters was down. No other leader can have run meanwhile.
+    async fn add_downtime(&self) {
+        let mut downtimes = self.ask_all().await;
+        downtimes.push(Some(self.saved.downtime((self.unix_ms)())));
+
+        let voters = self.cluster.members().iter().filter(|member| member.is_voter).count();
+        if downtimes.len() > voters / 2 {
+            let version = self.reader.applied().version;
+            let ages = Ages::after_outage(&downtimes, version, Instant::now());
+            self.reader.machine.expirations.learn(&ages, version, true).await;
+        }
+    }
+
+    /// Learns the ages that the other members know. Returns the downtime of each voter that has responded.
+    async fn ask_all(&self) -> Vec<Option<Downtime>> {
+        let peers = &self.cluster.peers;
+        let ask = async |to: MemberView| {
+            // One that does not respond is asked again next time.
+            let request = PeekOrHash { key: String::new(), state_hash: None, wants_ages: true };
+            let reply =
+                peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, request, peers.rpc_timeout).await;
+            let AgesReply { ages, downtime } = reply.ok()?;
+
+            // The others may have counted through an outage that a restarted leader knows nothing of, and in which
+            // no lease could be renewed.
+            let follows = self.cluster.leader().is_some_and(|leader| !leader.is_self);
+            let ages = Ages::of(&ages, Instant::now());
+            self.reader.machine.expirations.learn(&ages, self.reader.applied().version, follows).await;
+            to.is_voter.then_some(downtime)
+        };
+
+        let others =
+            self.cluster.members().into_iter().filter(|member| member.storage_id != peers.storage_id);
+        join_all(others.map(ask)).await.into_iter().flatten().collect()
     }
 
     async fn save(&self) {
         let ages = self.reader.machine.expirations.ages().report(Instant::now());
-        self.file.save(SavedAges::new(self.data(), ages, (self.unix_ms)())).await;
-    }
-
-    fn data(&self) -> AgesOf {
-        AgesOf { cluster_id: self.cluster.peers.cluster_id(), epoch: None }
+        self.file.save(SavedAges::new(data_of(&self.cluster), ages, (self.unix_ms)())).await;
     }
 }
 
-async fn ask_all(cluster: &Cluster, reader: &Reader, expirations: &Expirations) {
-    let peers = &cluster.peers;
-    let ask = async |to: MemberView| {
-        let request = PeekOrHash { key: String::new(), state_hash: None, wants_ages: true };
-        let reply = peers.send(to.storage_id, &to.url, PeerPath::RaftPeek, request, peers.rpc_timeout).await;
-        // One that does not respond is asked again next time.
-        let Ok(AgesReply { ages }) = reply else { return };
-        // The others may have counted through an outage that a restarted leader knows nothing of, and in which no lease could be renewed.
-        let follows = cluster.leader().is_some_and(|leader| !leader.is_self);
-        expirations.learn(&Ages::of(&ages, Instant::now()), reader.applied().version, follows).await;
-    };
-    let others = cluster.members().into_iter().filter(|member| member.storage_id != peers.storage_id);
-    join_all(others.map(ask)).await;
+fn data_of(cluster: &Cluster) -> AgesOf {
+    AgesOf { cluster_id: cluster.peers.cluster_id(), epoch: None }
 }

@@ -18,7 +18,6 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep_until};
 
 use super::Environment;
-use super::background::ages::AgesReply;
 use super::background::snapshot_repair;
 use super::cluster::poll_until;
 use super::format::unknown::explain_refusal;
@@ -88,7 +87,7 @@ impl Raft {
 
     /// Carries out a change, here or at the leader.
     pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
-        let MemberShared { cluster, writes, .. } = &*self.0;
+        let MemberShared { cluster, writes, ages, .. } = &*self.0;
         let (is_idempotent, is_write) =
             (request.action.retry().is_some(), matches!(request.action, Action::Write(_)));
         // What was done before is looked up when the log is applied.
@@ -96,6 +95,7 @@ impl Raft {
         // A learner that is removed may come back under the same id, and what it has sent before would count as new.
         check_complete(&cluster.peers).map_err(unseen)?;
         cluster.check_directory().map_err(unseen)?;
+        ages.wait_for_expired(cluster.settings.limits.write_timeout).await.map_err(unseen)?;
         let committed = writes.submit(request).await.map_err(|error| match error {
             WriteFailure::Refused(unavailable) => unseen(unavailable),
             error => error,
@@ -136,7 +136,7 @@ impl Raft {
         }
         let peers = &shared.cluster.peers;
         // A linearizable read waits for all that is committed, whatever this node had applied before.
-        let check = if options.is_linearizable { check_complete(peers) } else { check_current(peers) };
+        let check = if options.is_linearizable { check_complete(peers) } else { self.check_serving() };
         check.map_err(ReadError::Unavailable)?;
         let deadline = Instant::now() + shared.cluster.settings.limits.read_timeout;
         let is_more_than_local =
@@ -179,6 +179,7 @@ impl Raft {
     }
 
     async fn catch_up_on(&self, proof: Proof, deadline: Instant) -> Result<(), Unavailable> {
+        self.0.ages.wait_for_expired(deadline.saturating_duration_since(Instant::now())).await?;
         let index = self.0.reads.index_on(proof, deadline).await?;
         let is_applied = self.0.reader.wait_until(|applied| applied.index >= index);
         self.wait_for_log(is_applied, deadline).await
@@ -205,9 +206,10 @@ impl Raft {
         Err(Unavailable::new(Reason::NotCaughtUp, problem))
     }
 
-    /// Checks that this node has applied everything that it had before its start.
+    /// Checks that this node has applied everything that it had before its start, and what has expired since.
     pub(crate) fn check_serving(&self) -> Result<(), Unavailable> {
-        check_current(&self.0.cluster.peers)
+        check_current(&self.0.cluster.peers)?;
+        self.0.ages.check_expired()
     }
 
     /// Opens a view of this node's store, as far as it has applied the log.
@@ -409,6 +411,8 @@ impl Raft {
         if let Some(lost) = shared.database.directory().lost() {
             return Err(Refusal::new(RefusalReason::Unavailable, lost));
         }
+
+        let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
         match path {
             PeerPath::RaftAppend => shared.receiver.append(&body).await,
             PeerPath::RaftHeartbeat => shared.receiver.heartbeat(&body).await,
@@ -420,6 +424,11 @@ impl Raft {
                 let request: ForwardedBatch = shared.cluster.peers.receive(&body).map_err(explain_refusal)?;
                 // The outcomes would come from its own state. The sender tries again at the next leader.
                 shared.machine.hash_check.check_trusted_by_peers()?;
+                shared
+                    .ages
+                    .wait_for_expired(shared.cluster.settings.limits.write_timeout)
+                    .await
+                    .map_err(refused)?;
                 Ok(encode(&shared.writes.forwarded(request).await))
             }
             PeerPath::RaftReadIndex => {
@@ -429,11 +438,12 @@ impl Raft {
                     return Err(Refusal::new(RefusalReason::Unavailable, "this node is not the leader"));
                 }
                 let place = shared.waiting_reads.enter();
-                let _place = place.map_err(|full| Refusal::new(RefusalReason::Unavailable, full.message))?;
+                let _place = place.map_err(refused)?;
                 let deadline = Instant::now() + shared.cluster.peers.rpc_timeout;
+                shared.ages.wait_for_expired(shared.cluster.peers.rpc_timeout).await.map_err(refused)?;
                 let proof = if lease { Proof::Lease } else { Proof::Majority };
                 let index = shared.reads.index_on(proof, deadline).await;
-                let index = index.map_err(|error| Refusal::new(RefusalReason::Unavailable, error.message))?;
+                let index = index.map_err(refused)?;
                 Ok(encode(&ReadIndexReply { index }))
             }
             PeerPath::RaftPeek => {
@@ -441,14 +451,14 @@ impl Raft {
                 if let Some(request) = request.state_hash {
                     return Ok(encode(&shared.machine.hash_check.handle(shared.held(), request)));
                 }
-                let refused = |error: Unavailable| Refusal::new(RefusalReason::Unavailable, error.message);
-                check_current(&shared.cluster.peers).map_err(refused)?;
-                Ok(match request.wants_ages {
-                    true => {
-                        encode(&AgesReply { ages: shared.machine.expirations.ages().report(Instant::now()) })
-                    }
-                    false => encode(&peek(&shared.reader, &request.key)),
-                })
+
+                // A leader that starts asks for ages before any member can have caught up.
+                if request.wants_ages {
+                    check_complete(&shared.cluster.peers).map_err(refused)?;
+                    return Ok(encode(&shared.ages.reply()));
+                }
+                self.check_serving().map_err(refused)?;
+                Ok(encode(&peek(&shared.reader, &request.key)))
             }
             // The next three messages have no header, because the two nodes need not belong to one cluster yet.
             PeerPath::RaftJoin => Ok(encode(&shared.admission.receive(parse_message(&body)?).await?)),

@@ -22,7 +22,6 @@ use super::shared::MemberShared;
 use crate::config::MemoryConfig;
 use crate::config::Synchronous;
 use crate::machine::Machine;
-use crate::machine::ages_file::AgesFile;
 use crate::machine::expiry::{DELETES_MAX, Leadership};
 use crate::mode::Mode;
 use crate::replication::backup::Restore;
@@ -206,12 +205,7 @@ pub(crate) async fn start(
         waiting_reads: WaitingReads::new(cluster.settings.limits.max_waiting_reads),
         machine,
         reads,
-        ages: Arc::new(AgeKeeper {
-            cluster: cluster.clone(),
-            reader: reader.clone(),
-            file: AgesFile::new(database.directory().clone(), env.disk.clone()),
-            unix_ms: env.unix_ms.clone(),
-        }),
+        ages: Arc::new(AgeKeeper::open(cluster.clone(), reader.clone(), &env)),
         admission: Admission::start(cluster.clone(), &env.tasks),
         receiver: Receiver::new(
             core,

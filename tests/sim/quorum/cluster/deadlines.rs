@@ -187,3 +187,18 @@ fn one_follower_whose_clock_jumps_ahead_expires_no_key() {
         });
     }
 }
+
+/// Keeps out a follower that was stopped before any key had a TTL, and cancels the downtime of the others.
+/// Shows G15.
+#[test]
+fn a_follower_that_has_saved_no_ages_leaves_the_downtime_to_the_others() {
+    seeds::run(5, async {
+        let (sim, due_at) = Sim::with_expiring_key(5, Duration::from_secs(60)).await;
+        let unaware = sim.once_whole().await.members[0].clone();
+        std::fs::remove_file(sim.directory(&unaware).join("ages")).expect("it has saved them");
+
+        let leader = sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
+        assert_expires_at(&leader, due_at).await;
+        sim.end().await
+    });
+}

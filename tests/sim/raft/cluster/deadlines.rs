@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::node::Node as _;
+use quorate::replication::outcome::{ReadError, ReadOptions};
 use quorate::store::{Change, LeaseId, Transaction, TransactionOp, Ttl, Value};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -198,10 +199,17 @@ fn the_downtime_of_all_members_counts_and_leases_keep_their_grace() {
             sleep(Duration::from_secs(1)).await;
 
             sim.interrupt(&[0, 1, 2], Duration::from_secs(20)).await;
-            sim.count_keys("short").await;
+            // Not even the first response shows the key, at any member.
+            let linearizable = ReadOptions { is_linearizable: true, ..ReadOptions::default() };
+            let member = sim.places[seed as usize % 3].member().expect("it runs");
+            loop {
+                match member.raft.read("short", linearizable).await {
+                    Err(ReadError::KeyNotFound) => break,
+                    Err(_) => sleep(Duration::from_millis(1)).await,
+                    Ok(found) => panic!("seed {seed}: {found:?}"),
+                }
+            }
             let returned = Instant::now();
-            sleep(Duration::from_millis(200)).await;
-            assert_eq!(sim.count_keys("short").await, 0, "seed {seed}");
 
             sleep(Duration::from_secs(2)).await;
             sim.hand_over(sim.leader().expect("it has just served")).await;
@@ -241,5 +249,40 @@ fn a_member_whose_clock_jumps_ahead_expires_no_key() {
         sleep(Duration::from_secs(10)).await;
         assert_eq!((sim.leader(), sim.count_keys("k").await), (Some(wrong), 1));
         sim.end().await
+    });
+}
+
+/// Keeps out a leader that restarts with a wrong clock, wins the election, and takes its own absence for an outage
+/// of all. In some seeds the others are down too.
+/// Shows G15.
+#[test]
+fn a_leader_whose_clock_jumps_ahead_at_its_restart_expires_no_key() {
+    seeds::run_all("raft", size(8, 24), &["elected with a wrong clock"], |seed, _| {
+        seeds::run(seed, async move {
+            let sim = Sim::calm(seed, Way::default()).await;
+            sim.write_expiring("k", Duration::from_hours(1)).await;
+
+            for _ in 0..4 {
+                sleep(Duration::from_secs(1)).await;
+                let wrong = sim.leader().expect("it has just served");
+                let restarted = if seed % 2 == 0 { vec![wrong] } else { vec![0, 1, 2] };
+                for nth in &restarted {
+                    crate::disk::keep_power(&sim.places[*nth].folder);
+                    sim.kill(*nth).await;
+                }
+
+                sim.places[wrong].clock_ahead_ms.fetch_add(7_200_000, Ordering::Relaxed);
+                for nth in restarted {
+                    sim.start(nth, false).await;
+                }
+                sleep(Duration::from_secs(5)).await;
+
+                assert_eq!(sim.count_keys("k").await, 1, "seed {seed}");
+                if sim.leader() == Some(wrong) {
+                    sim.network.count("elected with a wrong clock");
+                }
+            }
+            sim.end().await
+        })
     });
 }

@@ -8,9 +8,8 @@ use tokio::time::{Instant, sleep};
 use super::super::disk::FollowerDisk;
 use super::FollowerNode;
 use crate::machine::ages_file::{AgesOf, SAVE_INTERVAL, SavedAges};
-use crate::replication::outcome::millis;
+use crate::store::Downtime;
 use crate::tasks::spawn_background_thread;
-use crate::wire::Downtime;
 
 /// The time after which a failed checkpoint is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -69,11 +68,8 @@ impl FollowerNode {
 
     /// The time since the ages were saved, unless a leader has brought this node up to date since.
     pub(super) fn downtime(&self) -> Option<Downtime> {
-        if !self.core.lock().follower.is_loaded() {
-            return None;
-        }
-        let downtime = self.saved_ages.downtime((self.env.unix_ms)())?;
-        Some(Downtime { ages: self.saved_ages.ages.clone(), ms: millis(downtime) })
+        let is_loaded = self.core.lock().follower.is_loaded();
+        is_loaded.then(|| self.saved_ages.downtime((self.env.unix_ms)()))
     }
 
     async fn attempt_checkpoint(&self, disk: &FollowerDisk) -> io::Result<()> {
