@@ -222,6 +222,7 @@ fn a_dry_run_lists_the_first_new_and_changed_keys() {
     let mut terminal = Command::new("script");
     terminal.args(["-qec", r#""$PROGRAM" import "$FILE" --dry-run"#, "/dev/null"]).stdin(Stdio::null());
     terminal.envs([("SHELL", "/bin/sh"), ("PROGRAM", PROGRAM), ("QUORATE_URL", &node.url())]);
+    terminal.env_remove("CI");
     let screen = terminal.env("FILE", directory.put("file.json", file.as_bytes())).output().unwrap().stdout;
     let screen = String::from_utf8(screen).unwrap();
     let expected = format!("+ \"\\n\"  \"{}…\r\n~ old   1 -> \"\\u009b\"\r\n", "é".repeat(59));
