@@ -148,7 +148,9 @@ impl Expirations {
 
     /// Waits until they are gone, but at most [`OVERDUE_WAIT_MAX`].
     pub(crate) async fn wait_for_overdue(&self) {
-        while self.has_overdue() {
+        // The task that ends the wait may have been stopped.
+        let deadline = Instant::now() + OVERDUE_WAIT_MAX;
+        while self.has_overdue() && Instant::now() < deadline {
             sleep(Duration::from_millis(1)).await;
         }
     }
