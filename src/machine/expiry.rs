@@ -133,9 +133,9 @@ impl Expirations {
     /// This node has begun to lead. If any key is due, clients are to [wait](Self::wait_for_overdue) until those
     /// are deleted, because they may have expired long ago.
     pub(crate) fn delete_overdue(&self) {
-        let now = Instant::now();
-        if self.has_keys() && self.0.deadlines.lock().next_at().is_some_and(|at| at <= now) {
-            *self.0.overdue_at.lock() = Some(now);
+        // Only `run` can tell, because it may have taken them already.
+        if self.has_keys() {
+            *self.0.overdue_at.lock() = Some(Instant::now());
             self.0.has_overdue.store(true, Ordering::Release);
             self.0.changed.notify_one();
         }
