@@ -1,6 +1,7 @@
 //! The nodes that a command talks to, the time that it waits for them, and the meaning of their answers for its exit code.
 //!
-//! A command makes one round through the nodes, by the rules of `quorate_client::raw::Nodes`. No redirect is followed silently.
+//! A command makes one round through the nodes, by the rules of `quorate_client::raw::Nodes`. It makes more only
+//! to find out whether a change with an idempotency key was made.
 
 mod identity;
 mod local;
@@ -12,8 +13,9 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::raw::{Attempts, Nodes, Response};
 pub(super) use quorate_client::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Retry};
-use quorate_client::{Cause, Error, Hint};
-use serde::de::DeserializeOwned;
+use quorate_client::{Cause, Client, Error, Hint};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::Instant;
 
 use super::CliError;
 use super::output::{print, printable, remark, shell_word};
@@ -59,7 +61,8 @@ struct TargetArgs {
     /// Print the node's JSON response unchanged
     #[arg(long, global = true)]
     json: bool,
-    /// Wait this long for a response, such as 500ms or 1m; a whole number alone is seconds [default: 10s; 60s for changes of members]
+    /// Wait this long for a response, such as 500ms or 1m; a whole number alone is seconds. If the outcome
+    /// of a change with an idempotency key is unknown, repeat it for as long again [default: 10s; 60s for changes of members]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -184,17 +187,42 @@ impl Target {
 
     /// Sends a request to the first node that can do it, and returns that node with its answer, whatever that says.
     pub(super) async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, Response), CliError> {
-        let (url, answer) = self.nodes()?.send(request).await?;
-        Ok((url, answer))
+        self.settle(request, async |nodes, attempts| nodes.send(request, attempts).await).await
     }
 
-    /// Sends a request that only the leader can answer; goes on to the leader that another node names, and says so.
+    /// Sends a request that only the leader can answer; goes on to the leader that another node names.
     pub(super) async fn send_to_leader(
         &self,
         request: &NodeRequest<'_>,
     ) -> Result<(BaseUrl, Response), CliError> {
-        let (url, answer) = self.nodes()?.send_to_leader(request, &mut Attempts::default()).await?;
-        Ok((url, answer))
+        self.settle(request, async |nodes, attempts| nodes.send_to_leader(request, attempts).await).await
+    }
+
+    /// Makes a round. If that leaves the outcome of an idempotent change unknown, repeats it for another timeout.
+    async fn settle(
+        &self,
+        request: &NodeRequest<'_>,
+        round: impl AsyncFnOnce(&Nodes, &mut Attempts) -> Result<(BaseUrl, Response), Error>,
+    ) -> Result<(BaseUrl, Response), CliError> {
+        let nodes = self.nodes()?;
+        let mut attempts = Attempts::default();
+        let sent = round(&nodes, &mut attempts).await;
+        let Some(key) = request.retry_key() else { return Ok(sent?) };
+        match sent.clone().and_then(|(_, response)| response.parse::<IgnoredAny>(Effect::Change)) {
+            Err(unknown @ Error::OutcomeUnknown { .. }) => attempts.note(&unknown),
+            _ => return Ok(sent?),
+        }
+
+        let timeout = self.timeout.unwrap_or(TIMEOUT_DEFAULT);
+        let client = Client::of(nodes.quiet(true), timeout);
+        let repeated = client.resume(attempts, Instant::now() + timeout, || request.clone()).await;
+        if repeated.is_err() {
+            remark(&format!(
+                "to find out the outcome, repeat the command with --retry-key {}",
+                shell_word(key)
+            ));
+        }
+        Ok(repeated.or(sent)?)
     }
 
     /// Reads from the first node that answers.
@@ -275,7 +303,8 @@ impl From<Error> for CliError {
                 "\nHere: give --token, or set QUORATE_TOKEN; for commands that change the cluster you may also set CLUSTER_TOKEN"
             }
         };
-        let message = printable(&rejection.message) + advice;
+        let problem = if rejection.hint == Some(Hint::Token) { error.first_line() } else { error.message() };
+        let message = printable(problem) + advice;
         match rejection.cause {
             Cause::Invalid => CliError::Usage(message),
             Cause::KeyNotFound => CliError::NoSuchKey(message),

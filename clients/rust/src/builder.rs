@@ -1,9 +1,10 @@
 //! Where the nodes are and how a client proves who it is: from arguments, or else the variables of the `quorate` command.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use reqwest::ClientBuilder;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -140,9 +141,9 @@ impl Builder {
         }
         let (token, is_https_only) =
             (token.transpose().map_err(invalid)?, urls.iter().all(BaseUrl::is_https));
-        let files = [tls.ca.clone(), tls.cert.clone(), tls.key.clone()].into_iter().flatten();
+        let files = Vec::from_iter(tls.paths().cloned());
         let transport = Transport::new(
-            move || tls.load().map(http_builder),
+            tls.into_loader().map_err(invalid)?,
             token,
             is_https_only,
             timeout / NODES_PER_TIMEOUT,
@@ -159,6 +160,25 @@ impl Builder {
 }
 
 impl TlsFiles {
+    fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.ca, &self.cert, &self.key].into_iter().flatten()
+    }
+
+    /// Keeps the last good configuration, because a new runtime needs one while the files are being replaced,
+    /// or after a pipe was read.
+    fn into_loader(self) -> Result<impl Fn() -> Result<ClientBuilder, String>, String> {
+        let last = Mutex::new(self.load()?);
+        Ok(move || {
+            let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+            if self.paths().all(|path| path.is_file())
+                && let Ok(config) = self.load()
+            {
+                *last = config;
+            }
+            Ok(http_builder(last.clone()))
+        })
+    }
+
     fn load(&self) -> Result<ClientConfig, String> {
         let mut trust = Trust::default();
         if let Some(ca) = &self.ca {

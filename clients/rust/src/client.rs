@@ -18,7 +18,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_
 /// One attempt gets this share of the timeout, so that a dead connection leaves time for others.
 pub(crate) const NODES_PER_TIMEOUT: u32 = 3;
 
-/// A cluster in either mode. Clones share their connections and what they have seen.
+/// A cluster in either mode. Clones share their connections and what they have seen. Any number of tokio runtimes
+/// may use it, and each gets its own connections.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) nodes: Nodes,
@@ -139,8 +140,19 @@ impl Client {
         deadline: Instant,
         request: impl Fn() -> NodeRequest<'a>,
     ) -> Result<(BaseUrl, Response)> {
-        let (mut nodes, mut attempts, mut backoff) =
-            (self.nodes.clone(), Attempts::until(deadline), Backoff::new());
+        self.resume(Attempts::default(), deadline, request).await
+    }
+
+    /// The same after these attempts.
+    #[doc(hidden)]
+    pub async fn resume<'a>(
+        &self,
+        mut attempts: Attempts,
+        deadline: Instant,
+        request: impl Fn() -> NodeRequest<'a>,
+    ) -> Result<(BaseUrl, Response)> {
+        attempts.deadline = Some(deadline);
+        let (mut nodes, mut backoff) = (self.nodes.clone(), Backoff::new());
         loop {
             let request = request();
             let failure = match nodes.send_to_leader(&request, &mut attempts).await {

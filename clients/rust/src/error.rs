@@ -122,7 +122,9 @@ impl Error {
         self.rejection()?.code.as_deref()
     }
 
-    pub(crate) fn first_line(&self) -> &str {
+    /// The message without its advice.
+    #[doc(hidden)]
+    pub fn first_line(&self) -> &str {
         self.message().lines().next().unwrap_or_default()
     }
 

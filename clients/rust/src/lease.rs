@@ -95,7 +95,8 @@ impl Lease {
         self.ended.borrow().is_some() || self.ended.has_changed().is_err()
     }
 
-    /// Waits until a node says that the lease has ended, or rejects its renewal for good.
+    /// Waits until a node says that the lease has ended, or rejects its renewal for good. A lease is no lock: if
+    /// no node can be reached, its keys may be gone long before this returns.
     pub async fn lost(&self) -> Error {
         let ended = self.ended.clone().wait_for(Option::is_some).await.ok().and_then(|ended| ended.clone());
         ended.unwrap_or_else(runtime_stopped)

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::existing;
 use crate::raw::{Effect, NodeRequest, OrderedMap, QueryParams, Response};
-use crate::{BoxFuture, Client, Entry, Error, Result};
+use crate::{BoxFuture, Cause, Client, Entry, Error, Result};
 
 /// After an empty start, nodes hold a read back for a `min_version` that may never come, and for longer than many callers wait. So a read
 /// that takes this long, or follows one that had no response, also asks whether the cluster still has that version.
@@ -27,6 +27,18 @@ pub enum Consistency {
     Latest,
     /// Whatever the node has.
     Stale,
+}
+
+impl Consistency {
+    /// Adds the way to read during an outage to the error of a node.
+    fn advise(self, error: Error) -> Error {
+        if self == Consistency::Stale || !error.is(Cause::Unavailable) || error.code().is_none() {
+            return error;
+        }
+        error.map(|message| {
+            format!("{message}\nConsistency::Stale reads a node's own copy, which may be old.")
+        })
+    }
 }
 
 /// A read, which is sent when it is awaited.
@@ -171,7 +183,10 @@ impl<'a> IntoFuture for Get<'a> {
     type IntoFuture = BoxFuture<'a, Option<Entry>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { Ok(self.send().await?.map(|(entry, _)| entry)) })
+        let consistency = self.consistency;
+        Box::pin(async move {
+            Ok(self.send().await.map_err(|error| consistency.advise(error))?.map(|(entry, _)| entry))
+        })
     }
 }
 
@@ -204,7 +219,8 @@ impl<'a> IntoFuture for List<'a> {
     fn into_future(self) -> Self::IntoFuture {
         let List { client, query, consistency } = self;
         Box::pin(async move {
-            let response = client.read("/data", &query, consistency, client.deadline()).await?;
+            let read = client.read("/data", &query, consistency, client.deadline()).await;
+            let response = read.map_err(|error| consistency.advise(error))?;
             let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
             // A quorum-mode follower may hold entries above its own version.
             client.note(data.iter().map(|(_, entry)| entry.version).fold(version, u64::max));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::client::existing;
-use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis, random_id};
+use crate::raw::{Effect, NodeRequest, QueryParams, Response, Retry, millis};
 use crate::{BoxFuture, Cause, Client, Entry, Error, Rejection, Result, Value};
 
 /// Where a quorum holds a write before it is acknowledged.
@@ -45,7 +45,7 @@ impl Client {
             path,
             body,
             query: QueryParams::default(),
-            retry: Retry::Named(random_id()),
+            retry: Retry::generated(),
             may_drop_key: false,
             finish,
         }
@@ -137,7 +137,11 @@ impl<T> Write<'_, T> {
         )
     }
 
-    /// Instead of a random key. The same change with the same key is applied once, even from another process.
+    /// Instead of a generated key. The same change with the same key is applied once, even from another process.
+    ///
+    /// The cluster remembers a key for ten minutes by default, and less under load. After that, a call with the
+    /// key of an [`Error::OutcomeUnknown`] applies nothing, and its outcome is unknown too. A key of your own has
+    /// no such guard: the change is applied again.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         Write { retry: Retry::named(key.into()), may_drop_key: false, ..self }
     }

@@ -79,7 +79,7 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
     // Any node will do: the first one that can.
     let mut outcome = Err(CliError::Usage("no node is named".into()));
     for (nth, url) in args.target.urls.iter().enumerate() {
-        outcome = match begin(url, &credentials, idle_timeout, args.allow_stale).await {
+        let attempt = match begin(url, &credentials, idle_timeout, args.allow_stale).await {
             Ok(download) => match destination.begin().map_err(|error| failed(&file, &error))? {
                 // What a stream has got cannot be taken back, so no other node is tried.
                 direct if direct.part().is_none() => Ok(save(url, download, &file, direct).await?),
@@ -87,9 +87,16 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
             },
             Err(error) => Err(error),
         };
-        match (&outcome, args.target.urls.get(nth + 1)) {
-            (Err(error), Some(next)) => remark(&format!("{}; trying {next}", error.message())),
-            _ => break,
+        if let (Err(error), Some(next)) = (&attempt, args.target.urls.get(nth + 1)) {
+            remark(&format!("{}; trying {next}", error.message()));
+        }
+
+        // A node that has responded says more than one that was not there.
+        if nth == 0 || !matches!(attempt, Err(CliError::NoConnection(_))) {
+            outcome = attempt;
+        }
+        if outcome.is_ok() {
+            break;
         }
     }
     deliver(outcome?, &file, &destination, json)

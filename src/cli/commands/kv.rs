@@ -224,18 +224,25 @@ impl ConsistencyOptions {
     ) -> Result<(BaseUrl, Response), CliError> {
         let query = query.with("min_acks", self.min_acks).with("min_version", self.min_version);
         let request = NodeRequest::Get { path, query: query.with("consistency", self.name()) };
-        if self.linearizable || self.lease_read {
+        let sent = if self.linearizable || self.lease_read {
             target.send_to_leader(&request).await
         } else {
             target.send(&request).await
-        }
+        };
+        sent.map_err(|error| self.advise(error))
     }
 
-    /// Adds the option of the other mode to an error.
+    /// Adds the option that would help to an error.
     fn advise(&self, error: CliError) -> CliError {
         match (&error, self.min_acks) {
             (CliError::Usage(_), Some(_)) => {
                 error.map(|message| format!("{message}\nIn raft mode, --linearizable is the option for that"))
+            }
+            (CliError::Unavailable(message), None)
+                if !message.is_empty() && !self.local && self.min_version.is_none() =>
+            {
+                error
+                    .map(|message| format!("{message}\n--local reads a node's own copy, which may be stale."))
             }
             _ => error,
         }

@@ -244,8 +244,7 @@ fn the_next_url_is_tried_only_if_nothing_was_stored() {
     let (code, stdout, stderr) = put(&[dead, follower, leader]);
     assert_eq!(code, 0, "{stderr}");
     assert!(stdout.starts_with("stored as version 1"), "{stdout}");
-    assert!(stderr.contains("refused") && stderr.contains("not_leader"), "{stderr}");
-    assert!(stderr.contains(&format!("trying {leader}")), "{stderr}");
+    assert!(stderr.contains("refused") && stderr.contains(&format!("trying {follower}")), "{stderr}");
 
     // The one that answered says more than the one that was not there.
     fails(put(&[follower, dead]), 5, "not_leader");
@@ -255,9 +254,12 @@ fn the_next_url_is_tried_only_if_nothing_was_stored() {
     fails(put(&[&closing, leader]), 6, "may have been made");
     // With a name it is. A node that has not done it says nothing of the one that may have.
     let too_large = r#"{"error":"too_large","message":"nothing was stored","node_id":"n"}"#;
-    for other in [follower, dead, &listener(FakeResponse::With(413, too_large))] {
+    let not_leader = r#"{"error":"not_leader","message":"nothing was stored","node_id":"n"}"#;
+    let rejecting = [(421, not_leader), (413, too_large)]
+        .map(|(status, body)| listener(FakeResponse::With(status, body)));
+    for other in rejecting.iter().chain([dead]) {
         let urls = [closing.as_str(), other, dead].join(",");
-        let ended = run(&["put", "k", "1", "--retry-key", "r", "--url", &urls], &[]);
+        let ended = run(&["put", "k", "1", "--retry-key", "r", "--timeout", "700ms", "--url", &urls], &[]);
         assert!(!ended.2.contains("nothing was stored"), "{}", ended.2);
         fails(ended, 6, "may have been made");
     }

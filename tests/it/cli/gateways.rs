@@ -148,11 +148,11 @@ fn a_write_passes_over_a_gateway_only_where_that_is_safe() {
         for (mth, command) in ["put k 1", txn, "delete k"].into_iter().enumerate() {
             let (before, named) = (version(leader), format!("{command} --retry-key {nth}-{mth}"));
             exits(6, &format!("{command} --json"), &both);
-            // A follower's "nothing was stored" does not speak for the gateway, before it or after it.
-            exits(6, &named, &broken.then(&follower.url()));
-            exits(6, &named, &format!("{},{}", follower.url(), broken.url));
             assert_eq!(version(leader), before, "{response:?}, {command}");
-            exits(0, &named, &broken.then(&both));
+            // A follower's "nothing was stored" does not speak for the gateway, before it or after it.
+            let stored = exits(0, &named, &broken.then(&follower.url()));
+            assert_eq!(exits(0, &named, &format!("{},{}", follower.url(), broken.url)), stored);
+            assert_eq!(exits(0, &named, &broken.then(&both)), stored);
         }
     }
     for response in REJECTIONS {

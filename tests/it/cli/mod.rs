@@ -17,6 +17,7 @@ mod input_limits;
 pub(crate) mod lock;
 pub(crate) mod notify;
 pub(crate) mod operator;
+mod outages;
 mod prune;
 mod revert;
 mod rollback;

@@ -6,7 +6,9 @@ mod examples;
 mod failover;
 mod locks;
 mod mixups;
+mod outages;
 mod responses;
+mod runtimes;
 mod silence;
 mod tunnel;
 

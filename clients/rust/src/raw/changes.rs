@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::failover::{Freshness, Node, Race};
@@ -85,9 +86,9 @@ pub struct Changes {
     is_accepted: bool,
     /// The history that `position` belongs to. A node with another one responds with 410.
     history_id: Option<String>,
-    /// The round in flight. It outlives a caller that gives up, which would otherwise never get past a silent node. The mutex only makes
-    /// it `Sync`.
-    round: Option<Mutex<BoxFuture<'static, Page>>>,
+    /// The round in flight, and the runtime that drives it. It outlives a caller that gives up, which would
+    /// otherwise never get past a silent node. The mutex only makes it `Sync`.
+    round: Option<(runtime::Id, Mutex<BoxFuture<'static, Page>>)>,
     /// After a round that has failed, the last pause and its end.
     pause: Option<(Duration, Instant)>,
 }
@@ -141,17 +142,20 @@ impl Changes {
 
     /// Asks each node once.
     pub(crate) async fn round(&mut self) -> Result<Vec<Change>> {
-        let round = self.round.get_or_insert_with(|| {
+        let runtime = Handle::current().id();
+        self.round.take_if(|(driver, _)| *driver != runtime);
+        let (_, round) = self.round.get_or_insert_with(|| {
             let may_list = self.known.is_some() && self.position >= Some(self.listed_at);
             let source = Source {
                 nodes: self.nodes.quiet(self.pause.is_some()),
                 filter: self.filter.clone(),
                 may_skip: self.is_accepted && !may_list,
             };
-            Mutex::new(match (self.position, self.start) {
+            let round: BoxFuture<'static, Page> = match (self.position, self.start) {
                 (None, Start::Listing(version)) => Box::pin(source.list(self.nodes.in_order(), version)),
                 (position, _) => Box::pin(source.poll(position, self.history_id.clone(), may_list)),
-            })
+            };
+            (runtime, Mutex::new(round))
         });
         let page = round.get_mut().unwrap_or_else(PoisonError::into_inner).await;
         self.round = None;
@@ -308,7 +312,7 @@ impl Source {
                 Some(page) => Ok(page),
                 None => Page::of(response, min_version),
             };
-            failure = match sent.and_then(page) {
+            let error = match sent.and_then(page) {
                 Ok(page) => {
                     self.nodes.note_reached();
                     return Ok(page);
@@ -323,15 +327,17 @@ impl Source {
                 Err(error) if error.is(Cause::Unavailable) && error.code().is_some() => {
                     error.map(|message| format!("{}: {message}", node.url))
                 }
-                // One that has responded says more than one that was not there.
-                Err(error) if failure.is(Cause::Unavailable) && race.successor().is_none() => {
-                    failure.map(|message| format!("{message}\n{error}"))
-                }
                 Err(error) => error,
             };
             if let Some(next) = race.successor() {
-                self.nodes.notify(&format!("{}; trying {next}", failure.first_line()));
+                self.nodes.notify(&format!("{}; trying {next}", error.first_line()));
             }
+
+            // One that has responded says more than one that was not there.
+            failure = match failure.is(Cause::Unavailable) && error.code().is_none() {
+                true => failure.map(|message| format!("{message}\n{error}")),
+                false => error,
+            };
         }
         Err(gone.unwrap_or(failure))
     }

@@ -1,7 +1,7 @@
 //! The layer below [`Client`](crate::Client), on which the `quorate` commands are built too. It is no stable API.
 //!
-//! A command differs from a program in its policy: it makes one round through the nodes, where a client retries until its deadline,
-//! and it prints responses as they came.
+//! A command differs from a program in its policy. A client retries until its deadline. A command makes one
+//! round through the nodes, unless that leaves an outcome unknown, and prints responses as they came.
 
 mod base_url;
 mod changes;
@@ -9,6 +9,7 @@ mod failover;
 mod keep_alive;
 mod listing;
 mod lock;
+mod pools;
 mod request;
 mod response;
 mod subject;

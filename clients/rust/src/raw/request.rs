@@ -1,12 +1,15 @@
 //! A request to any of the nodes, and whether it may be repeated.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::Serialize;
 
 use super::{BaseUrl, Failure, Response, Transport, subject};
 use crate::error::{Result, invalid};
+
+/// The start of a generated idempotency key, `qgen:UNIX_MS:RANDOM`. The Python client has the same format.
+const GENERATED: &str = "qgen:";
 
 /// The effect that a request may have: without a response to a change, nobody knows if it was made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,8 +70,12 @@ pub fn random_id() -> String {
 #[derive(Clone)]
 pub enum Retry {
     Never,
-    /// It has this value as its `Idempotency-Key`.
+    /// It has this value as its `Idempotency-Key`, which an earlier call may have sent too.
     Named(String),
+    /// The same with a key that was made for this call.
+    Generated(String),
+    /// The same for a repeat that does no harm. It sends no age, which could keep its outcome unknown for ever.
+    Ageless(String),
     /// A repeat does no harm.
     Conditional,
     /// It changes nothing.
@@ -76,9 +83,19 @@ pub enum Retry {
 }
 
 impl Retry {
-    pub(crate) fn named(name: String) -> Retry {
+    /// With the caller's idempotency key.
+    pub fn named(name: String) -> Retry {
         Retry::Named(header_value(name))
     }
+
+    /// With a new idempotency key. That has the time, so that a later call with it knows its age.
+    pub fn generated() -> Retry {
+        Retry::Generated(format!("{GENERATED}{}:{}", wall_time().as_millis(), random_id()))
+    }
+}
+
+fn wall_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 #[derive(Clone)]
@@ -156,12 +173,22 @@ impl<'a> NodeRequest<'a> {
         if let NodeRequest::Post { body, .. } | NodeRequest::Put { body, .. } = self { body.len() } else { 0 }
     }
 
-    pub(crate) fn retry_key(&self) -> Option<&str> {
+    pub fn retry_key(&self) -> Option<&str> {
         match self {
-            NodeRequest::Post { retry: Retry::Named(name), .. }
+            NodeRequest::Post {
+                retry: Retry::Named(name) | Retry::Generated(name) | Retry::Ageless(name),
+                ..
+            }
             | NodeRequest::Put { retry_key: name, .. } => Some(name),
             _ => None,
         }
+    }
+
+    /// The age of its idempotency key, if an earlier call has generated that.
+    pub(super) fn key_age(&self) -> Option<Duration> {
+        let NodeRequest::Post { retry: Retry::Named(name), .. } = self else { return None };
+        let (made_at_ms, _) = name.trim_start_matches([' ', '"']).strip_prefix(GENERATED)?.split_once(':')?;
+        Some(wall_time().saturating_sub(Duration::from_millis(made_at_ms.parse().ok()?)))
     }
 
     pub fn effect(&self) -> Effect {
@@ -224,6 +251,22 @@ fn header_value(name: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_generated_key_that_is_handed_back_has_an_age() {
+        let age = |retry| crate::raw::barrier().retried(retry).key_age();
+        let Retry::Generated(fresh) = Retry::generated() else { panic!() };
+        assert_eq!(age(Retry::Generated(fresh.clone())), None);
+        assert!(age(Retry::named(fresh)).unwrap() < Duration::from_hours(1));
+
+        for old in ["qgen:1000:a", r#""qgen:1000:a""#] {
+            assert!(age(Retry::named(old.into())).unwrap() > Duration::from_hours(24), "{old}");
+        }
+        assert_eq!(age(Retry::named(format!("qgen:{}:a", u64::MAX))), Some(Duration::ZERO));
+        for own in ["order-7", "qgen:", "qgen:soon:a", "qgen:1000", "a:qgen:1000:a"] {
+            assert_eq!(age(Retry::named(own.into())), None, "{own}");
+        }
+    }
 
     #[test]
     fn a_retry_key_is_quoted_only_if_it_has_a_space() {

@@ -129,7 +129,7 @@ impl Response {
     /// The error for a response that is no success, in the node's own words.
     pub fn error(&self, effect: Effect) -> Error {
         let body = self.error_body();
-        let message = match &body {
+        let mut message = match &body {
             Some(ErrorBody { error, message, leader: Some(leader), .. }) if !message.contains(leader) => {
                 format!("{error}: {message} (the leader is {leader})")
             }
@@ -139,6 +139,9 @@ impl Response {
                 None => format!("status {}: {}", self.status, self.excerpt()),
             },
         };
+        if self.status == 401 {
+            message += "\nHere: give it to Builder::token, or set QUORATE_TOKEN or QUORATE_TOKEN_FILE";
+        }
         let (code, version) =
             body.filter(|body| body.node_id.is_some()).map(|body| (body.error, body.version)).unzip();
         let cause = match (self.status, code.as_deref()) {

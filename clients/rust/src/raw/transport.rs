@@ -11,6 +11,7 @@ use reqwest::{ClientBuilder, RequestBuilder};
 use rustls::ClientConfig;
 use url::Url;
 
+use super::pools::Pools;
 use super::response::MAY_BE_MADE;
 use super::tls::is_certificate_rejected;
 use super::{BaseUrl, Effect, Response, Token};
@@ -78,7 +79,7 @@ pub fn http_builder(tls: ClientConfig) -> ClientBuilder {
 /// Clones share their connections.
 #[derive(Clone)]
 pub struct Transport {
-    http: Arc<Mutex<reqwest::Client>>,
+    pools: Arc<Mutex<Pools>>,
     build: Arc<dyn Fn() -> Result<reqwest::Client, String> + Send + Sync>,
     token: Option<Token>,
     /// Every request uses TLS, whatever its URL says. Nodes name each other by `http` URLs, which must not lead a token into clear text.
@@ -109,7 +110,8 @@ fn stamp(path: &Path) -> Stamp {
 }
 
 impl Transport {
-    /// `configure` is called now, and again whenever a certificate is rejected: it may read files that have been rotated since.
+    /// `configure` is called now, for each further runtime, and whenever a certificate is rejected: it may read
+    /// files that have been rotated since.
     pub fn new(
         configure: impl Fn() -> Result<ClientBuilder, String> + Send + Sync + 'static,
         token: Option<Token>,
@@ -121,7 +123,7 @@ impl Transport {
         let build =
             move || configure()?.connect_timeout(connect_timeout).build().map_err(|error| error.to_string());
         Ok(Transport {
-            http: Arc::new(Mutex::new(build()?)),
+            pools: Arc::new(Mutex::new(Pools::new(build()?))),
             build: Arc::new(build),
             token,
             is_https_only,
@@ -155,7 +157,7 @@ impl Transport {
     }
 
     pub async fn get(&self, url: &str, query: &[(&str, &str)]) -> Result<Response, Failure> {
-        self.send(self.http().get(with_query(&self.url(url), query)?)).await
+        self.send(self.http()?.get(with_query(&self.url(url), query)?)).await
     }
 
     /// `body` is JSON.
@@ -167,7 +169,7 @@ impl Transport {
         idempotency_key: Option<&str>,
     ) -> Result<Response, Failure> {
         let mut request =
-            self.http().post(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
+            self.http()?.post(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
         if let Some(key) = idempotency_key {
             request = request.header("idempotency-key", key);
         }
@@ -186,7 +188,7 @@ impl Transport {
         idempotency_key: &str,
     ) -> Result<Response, Failure> {
         let request =
-            self.http().put(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
+            self.http()?.put(with_query(&self.url(url), query)?).header(CONTENT_TYPE, "application/json");
         self.send(request.header("idempotency-key", idempotency_key).body(body)).await
     }
 
@@ -196,12 +198,12 @@ impl Transport {
         if let Ok(mut segments) = url.path_segments_mut() {
             segments.pop_if_empty().extend(path);
         }
-        self.send(self.http().delete(url)).await
+        self.send(self.http()?.delete(url)).await
     }
 
     /// A `GET` whose response may take any time to read. The timeout covers only its headers.
     pub(super) async fn open(&self, url: &str, query: &[(&str, &str)]) -> Result<reqwest::Response, Failure> {
-        let request = self.http().get(with_query(&self.url(url), query)?);
+        let request = self.http()?.get(with_query(&self.url(url), query)?);
         self.step(self.begin(request)).await
     }
 
@@ -259,11 +261,11 @@ impl Transport {
     /// Files that are being replaced may not fit together for a moment, and then count as unchanged.
     fn rebuild(&self) {
         if let Ok(http) = (self.build)() {
-            *self.http.lock().unwrap_or_else(PoisonError::into_inner) = http;
+            *self.pools.lock().unwrap_or_else(PoisonError::into_inner) = Pools::new(http);
         }
     }
 
-    fn http(&self) -> reqwest::Client {
+    fn http(&self) -> Result<Arc<reqwest::Client>, Failure> {
         let (mut files, mut has_changed) = (self.files.lock().unwrap_or_else(PoisonError::into_inner), false);
         for (path, seen) in files.iter_mut() {
             has_changed |= std::mem::replace(seen, stamp(path)) != *seen;
@@ -271,7 +273,11 @@ impl Transport {
         if has_changed && files.iter().all(|(_, seen)| seen.is_some()) {
             self.rebuild();
         }
-        self.http.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pools
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .current(&*self.build)
+            .map_err(Failure::NotSent)
     }
 }
 

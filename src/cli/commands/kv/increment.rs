@@ -1,13 +1,12 @@
 //! `quorate increment`: adds to a counter, and prints its new value.
 
 use clap::Args;
-use quorate_client::raw::random_id;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::AckOptions;
 use crate::cli::CliError;
-use crate::cli::remote::{Effect, NodeRequest, Target};
+use crate::cli::remote::{Effect, NodeRequest, Retry, Target};
 
 #[derive(Args)]
 pub(crate) struct IncrementArgs {
@@ -21,7 +20,8 @@ pub(crate) struct IncrementArgs {
     ttl: Option<String>,
     #[command(flatten)]
     acks: AckOptions,
-    /// An idempotency key: a retry with the same one counts only once
+    /// An idempotency key: a retry with the same one counts only once. With a key of your own, that holds for
+    /// IDEMPOTENCY_TTL at most [default: a generated one, which exit code 6 prints]
     #[arg(long, value_name = "NAME")]
     retry_key: Option<String>,
     #[command(flatten)]
@@ -37,8 +37,9 @@ pub(crate) async fn increment(args: IncrementArgs) -> Result<(), CliError> {
     let request =
         NodeRequest::post("/increment", acks.query().with("ttl", ttl), &json!({"key": key, "by": by}))?;
 
-    // With a key, it may go on to the next node after an unknown outcome.
-    let (_, response) = target.send(&request.named(Some(retry_key.unwrap_or_else(random_id)))).await?;
+    // With a key, it is repeated after an unknown outcome.
+    let (_, response) =
+        target.send(&request.retried(retry_key.map_or_else(Retry::generated, Retry::named))).await?;
     target.finish(&response, Effect::Change, |response| {
         serde_json::from_slice(&response.body).map(|Counted { value }| format!("{value}\n"))
     })

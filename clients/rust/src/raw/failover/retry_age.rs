@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use crate::error::Result;
-use crate::raw::{BaseUrl, NodeRequest, Response, Transport};
+use crate::raw::{BaseUrl, NodeRequest, Response, Retry, Transport};
 
 /// When the attempts of one request were sent that are in flight or may be stored, oldest first. Clones share them.
 #[derive(Clone, Default)]
@@ -19,11 +19,13 @@ impl OpenAttempts {
         mut transport: Transport,
         url: &BaseUrl,
     ) -> Result<Response> {
-        if request.retry_key().is_none() {
+        if request.retry_key().is_none()
+            || matches!(request, NodeRequest::Post { retry: Retry::Ageless(_), .. })
+        {
             return request.send(&transport, url).await;
         }
         let sent_at = Instant::now();
-        transport.retry_age = self.times().first().map(Instant::elapsed);
+        transport.retry_age = self.times().first().map(Instant::elapsed).max(request.key_age());
         self.times().push(sent_at);
 
         let outcome = request.send(&transport, url).await;

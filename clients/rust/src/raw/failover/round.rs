@@ -29,7 +29,7 @@ impl Attempts {
         Attempts { deadline: Some(deadline), ..Attempts::default() }
     }
 
-    pub(crate) fn note(&mut self, failure: &Error) {
+    pub fn note(&mut self, failure: &Error) {
         if failure.cause().is_none() {
             self.unknown = Some(failure.clone());
         }
@@ -38,15 +38,18 @@ impl Attempts {
 
 impl Nodes {
     /// Sends a request to the first node that can do it, and returns that node with its response, whatever that says.
-    pub async fn send(&self, request: &NodeRequest<'_>) -> Result<(BaseUrl, Response)> {
-        let mut attempts = Attempts::default();
+    pub async fn send(
+        &self,
+        request: &NodeRequest<'_>,
+        attempts: &mut Attempts,
+    ) -> Result<(BaseUrl, Response)> {
         let open = &attempts.open.clone();
         let freshness = &Freshness::new(self, request.local_read());
         let race = Race::new(self, self.in_order(), move |transport: Transport, url: BaseUrl| async move {
             let admission = freshness.admit(&transport, &url).await?;
             open.send(&request.clone().at_least(admission.min_version), transport, &url).await
         });
-        self.round(race, request, &mut attempts, false).await
+        self.round(race, request, attempts, false).await
     }
 
     /// The same, and goes on to the leader that another node names.
@@ -110,9 +113,9 @@ impl Round<'_> {
             if self.seeks_leader && failure.is_transient() {
                 self.race.ask_again(node.clone());
             }
-            let is_lead = self.seeks_leader && sent.as_ref().is_ok_and(|response| response.status == 421);
+            let is_lead = sent.as_ref().is_ok_and(|response| response.status == 421);
             match &sent {
-                Ok(response) if is_lead => self.follow(&node.url, response),
+                Ok(response) if is_lead && self.seeks_leader => self.follow(&node.url, response),
                 // Another node would say the same.
                 Ok(_) if !failure.is_transient() && !self.is_open() => self.race.stop_asking(),
                 Err(_) if failure.cause().is_some() => self.try_peer_address(&node.url),
@@ -200,6 +203,9 @@ impl Round<'_> {
 
     fn most_telling(self) -> Result<(BaseUrl, Response)> {
         let unknown = self.attempts.unknown.clone().filter(|_| self.is_open());
+        let rejection = self.missed.iter().rev().find_map(|(url, sent)| {
+            Some(sent.as_ref().ok()?.error(Effect::Read).map(|message| format!("{url}: {message}")))
+        });
         let best = self.missed.into_iter().max_by_key(|(url, sent)| {
             let is_leader = self.named.iter().any(|(leader, _)| leader == url);
             // A node that has responded says more than one that was not there, unless that is the leader.
@@ -215,6 +221,13 @@ impl Round<'_> {
         match (best, unknown) {
             (Some((url, Ok(response))), _) if response.covers_earlier_attempts() => Ok((url, response)),
             (_, Some(unknown)) => Err(unknown),
+            // The URLs are right, so this is an outage of the cluster.
+            (Some((_, Err(lost))), None)
+                if lost.is(Cause::NoConnection)
+                    && let Some(rejection) = rejection =>
+            {
+                Err(rejection.map(|message| format!("{message}; but the leader is unreachable: {lost}")))
+            }
             (Some((url, sent)), None) => Ok((url, sent?)),
             (None, None) => {
                 Err(Error::new(Cause::Unavailable, "the timeout was over before a node was asked"))

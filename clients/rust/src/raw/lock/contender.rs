@@ -169,7 +169,7 @@ impl Contender {
                     return Ok(());
                 }
                 Ok(AsHolder::Lost(reason)) => return Err(reason),
-                Err(error) => error.message().clone_into(problem),
+                Err(error) => error.first_line().clone_into(problem),
             }
             sleep(RETRY_PAUSE).await;
         }

@@ -36,7 +36,10 @@ pub(super) struct Creation {
 
 impl Creation {
     pub(super) fn of(request: NodeRequest<'static>) -> Creation {
-        Creation { open: Some((request.named(Some(random_id())), Moment::now())), ..Creation::default() }
+        Creation {
+            open: Some((request.retried(Retry::Ageless(random_id())), Moment::now())),
+            ..Creation::default()
+        }
     }
 
     pub(super) fn unknown(&self) -> Option<Error> {
