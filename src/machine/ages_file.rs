@@ -29,7 +29,7 @@ const FILE: &str = "ages";
 const NEW_FILE: &str = "ages.new";
 const FORMAT: u32 = 1;
 
-/// The time between two saves. If all nodes crash, a key that was written since the last one gets its TTL again.
+/// The time between two saves.
 pub(crate) const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The data whose versions a file is about. Those of other data mean other writes.
@@ -60,11 +60,16 @@ impl SavedAges {
         SavedAges { format: FORMAT, of, ages, saved_unix_ms: Some(unix_ms + 1) }
     }
 
-    /// The ages with the time since they were saved, if the file says. It is only as right as the wall clock.
-    pub(crate) fn downtime(&self, unix_ms: u64) -> Downtime {
+    /// The ages with the time since they were saved, and since the node last stored data, as far as those are
+    /// known. They are only as right as the wall clock.
+    pub(crate) fn downtime(&self, stored_by: Option<u64>, unix_ms: u64) -> Downtime {
+        // The clock may have been set forward between the last write and a later save.
+        let idle_since = stored_by.and(stored_by.max(self.saved_unix_ms));
+        let time_since = |then: u64| unix_ms.saturating_sub(then);
         Downtime {
             ages: self.ages.clone(),
-            ms: self.saved_unix_ms.map(|saved| unix_ms.saturating_sub(saved)),
+            ms: self.saved_unix_ms.map(time_since),
+            idle_ms: idle_since.map(time_since),
         }
     }
 }
@@ -162,7 +167,7 @@ mod tests {
 
         fs::write(&path, fixture).unwrap();
         let saved = read(&path, &of_cluster("c")).unwrap();
-        assert_eq!((saved.downtime(u64::MAX).ms, saved.ages), (None, ages()));
+        assert_eq!((saved.downtime(None, u64::MAX).ms, saved.ages), (None, ages()));
         assert!(read(&path, &of_cluster("other")).unwrap().ages.is_empty());
 
         for bit in 0..fixture.len() * 8 {
@@ -185,8 +190,11 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), fixture, "{:?}", fs::read_to_string(&path));
 
         let saved = read(&path, &of_epoch(7)).unwrap();
-        assert_eq!(saved.downtime(25_000).ms, Some(20_000));
-        assert_eq!(saved.downtime(0).ms, Some(0), "the clock was set back");
-        assert_eq!(read(&path, &of_epoch(8)).unwrap().downtime(25_000), Downtime::default());
+        assert_eq!(saved.downtime(None, 25_000).ms, Some(20_000));
+        assert_eq!(saved.downtime(None, 0).ms, Some(0), "the clock was set back");
+        assert_eq!(saved.downtime(Some(5_300), 25_000).idle_ms, Some(19_700));
+        assert_eq!(saved.downtime(Some(9), 25_000).idle_ms, Some(20_000), "the clock was set forward");
+        assert_eq!(saved.downtime(None, 25_000).idle_ms, None);
+        assert_eq!(read(&path, &of_epoch(8)).unwrap().downtime(None, 25_000), Downtime::default());
     }
 }

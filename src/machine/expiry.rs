@@ -3,6 +3,7 @@
 //! [`Deadlines`] says when each key is due here. An expired key is deleted by a write on the condition that it has not been written again.
 //! A node that does not lead keeps its deadlines and does nothing. A leader that cannot delete a key tries again.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -59,9 +60,7 @@ struct ExpirationsState {
     count: AtomicUsize,
     /// The next deadline has changed.
     changed: Notify,
-    /// Clients wait for the deletes of the keys that were due at this time.
-    overdue_at: Mutex<Option<Instant>>,
-    /// There is such a time. Every request asks, so this takes no lock.
+    /// Clients wait for the deletes of the keys that were due when this node began to lead.
     has_overdue: AtomicBool,
 }
 
@@ -135,7 +134,6 @@ impl Expirations {
     pub(crate) fn delete_overdue(&self) {
         // Only `run` can tell, because it may have taken them already.
         if self.has_keys() {
-            *self.0.overdue_at.lock() = Some(Instant::now());
             self.0.has_overdue.store(true, Ordering::Release);
             self.0.changed.notify_one();
         }
@@ -180,14 +178,11 @@ impl Expirations {
         self.0.deadlines.lock().left(key, Instant::now())
     }
 
-    /// The time that this very version of a key has left.
-    pub(crate) fn left_of(&self, entry: &Entry) -> Option<Duration> {
+    /// The time that a key has left, if its deadline is that of one of these versions.
+    pub(crate) fn left_of(&self, key: &str, versions: impl RangeBounds<Version>) -> Option<Duration> {
         let deadlines = self.0.deadlines.lock();
-        let (_, version) = deadlines.of_key(&entry.key)?;
-        if version != entry.version {
-            return None;
-        }
-        deadlines.left(&entry.key, Instant::now())
+        deadlines.of_key(key).filter(|(_, version)| versions.contains(version))?;
+        deadlines.left(key, Instant::now())
     }
 
     /// The version of a key whose time is over.
@@ -231,9 +226,10 @@ impl Expirations {
         };
         let mut in_flight = FuturesUnordered::new();
         let (mut last, mut saw_leader_at) = (Leadership::Vacant, graces.saw_leader_at);
+        let mut overdue_at: Option<Instant> = None;
         deadlines.lock().graces = graces;
         loop {
-            let overdue_at = *self.0.overdue_at.lock();
+            overdue_at = self.has_overdue().then(|| overdue_at.unwrap_or_else(Instant::now));
             let (leadership, now) = (leadership(), Instant::now());
             let leads = leadership == Leadership::Own;
             let outage = saw_leader_at.map_or(Ttl::MAX, |at| now - at);
@@ -266,7 +262,6 @@ impl Expirations {
                 in_flight.extend(due.into_iter().map(apply));
             }
             if overdue_at.is_some_and(|at| !leads || in_flight.is_empty() || at + OVERDUE_WAIT_MAX <= now) {
-                *self.0.overdue_at.lock() = None;
                 self.0.has_overdue.store(false, Ordering::Release);
                 continue;
             }

@@ -35,7 +35,8 @@ use tokio::time::Instant;
 use crate::config::Limits;
 use crate::mode::Mode;
 use crate::store::{
-    Ages, Companion, Entry, Feed, Group, KeyChange, KeyState, LeaseId, Replacement, Store, Version, Versioned,
+    Ages, Companion, Entry, Feed, Group, KeyChange, KeyState, LeaseId, Replacement, Store, Ttl, Version,
+    Versioned,
 };
 use expiry::Expirations;
 use hash_check::HashCheck;
@@ -148,6 +149,15 @@ impl Machine {
         self.expirations.left(key)
     }
 
+    /// The time left of a key with a TTL that was just read at this version.
+    pub(crate) fn time_left_at(&self, key: &str, version: Version) -> Duration {
+        self.expirations.left_of(key, version..).unwrap_or_else(|| {
+            // Another thread has stored the version and not noted it yet, or else it is gone by now.
+            let held = self.store.read().get(key).filter(|held| held.version == version);
+            held.and_then(|held| held.change.ttl()).map_or(Duration::ZERO, Ttl::duration)
+        })
+    }
+
     /// The age that a change has at least, if it was replayed and so has no time, and has replaced a key with a TTL.
     pub(crate) fn min_age(&self, change: &KeyChange) -> Option<Duration> {
         let had_ttl = matches!(change.before, KeyState::Stored { ttl: Some(_), .. });
@@ -160,5 +170,30 @@ impl Machine {
     /// The lease of a key that was just read at this version, unless it has changed since.
     pub(crate) fn lease_at(&self, key: &str, version: Version) -> Option<LeaseId> {
         self.store.read().lease_at(key, version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{Change, Value};
+
+    /// Keeps out `expires_in_ms: 0` for a key that another thread has only just stored.
+    #[tokio::test(start_paused = true)]
+    async fn a_version_has_its_whole_ttl_until_it_is_noted() {
+        let machine = Machine::new(Mode::Raft, &Limits::default(), 0);
+        let ttl = Duration::from_secs(9);
+
+        for version in [1, 2] {
+            let change = Change::Put { value: Value::from_json_text("1"), ttl: Ttl::new(ttl) };
+            let entry = Entry { key: "k".into(), version, change };
+            assert!(machine.store().replace(&entry).is_ok());
+            assert_eq!(machine.time_left_at("k", version), ttl);
+
+            machine.note(entry, Group::single(version), Effect::Stored, Instant::now());
+            tokio::time::advance(ttl / 3).await;
+            assert_eq!(machine.time_left_at("k", version), ttl * 2 / 3);
+        }
+        assert_eq!(machine.time_left_at("gone", 1), Duration::ZERO);
     }
 }

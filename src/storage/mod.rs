@@ -23,6 +23,7 @@
 //! `high_water_mark` detects lost transactions, `directory` a path that leads elsewhere, and `watched` a file that must be written again.
 //! `disk` runs blocking work on threads, or on the simulation's clock, and `fsync` tells the simulation what is durable.
 //! `frames` and `throttle` serve the snapshots and checkpoints that replace the beginning of a log.
+//! `stored_by` keeps the wall time of the last write.
 
 pub(crate) mod directory;
 pub(crate) mod disk;
@@ -38,6 +39,7 @@ mod records;
 mod request;
 mod statements;
 mod status;
+mod stored_by;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -68,6 +70,7 @@ pub(crate) use records::{Facts, FoundedOn, Founding, Identity, LogPosition, LogR
 pub(crate) use request::Done;
 use request::Request;
 pub(crate) use status::{DiskSpace, StorageStatus};
+pub(crate) use stored_by::StoredBy;
 pub(crate) use unsynced::Unsynced;
 use worker::Work;
 use writer::Writer;
@@ -137,6 +140,7 @@ pub struct Database {
     stats: Arc<Mutex<CommitStats>>,
     committed: Arc<Mutex<Option<LogPosition>>>,
     unsynced: Arc<Unsynced>,
+    pub(crate) stored_by: StoredBy,
     thread: Mutex<Option<JoinHandle<()>>>,
     /// In simulation there is a task in place of the thread, which this wakes.
     task: Option<Arc<Notify>>,
@@ -146,6 +150,7 @@ impl Database {
     /// Starts the thread.
     fn start(writer: Writer, disk: &Disk) -> io::Result<Database> {
         let directory = writer.directory.clone();
+        let stored_by = writer.stored_by.clone();
         let (inbox, requests) = channel();
         let (failed, failure) = watch::channel(None);
         let (stats, committed) = (writer.stats(), writer.committed());
@@ -162,7 +167,7 @@ impl Database {
             }
         }
         let (unsynced, thread) = (Arc::default(), Mutex::new(thread));
-        Ok(Database { directory, inbox, failure, stats, committed, unsynced, thread, task })
+        Ok(Database { directory, inbox, failure, stats, committed, unsynced, stored_by, thread, task })
     }
 
     /// The directory that it has locked.

@@ -169,6 +169,7 @@ fn load(
     writer.set_mark(mark, synchronous);
     let start = next_start(writer.state.number(WRITE_START).unwrap_or_default(), disk);
     writer.state.put(WRITE_START, start);
+    writer.stored_by.load(&mut writer.state, identity.start);
     writer.state.put(STARTS, identity.start);
     Ok((writer, identity, facts, start))
 }

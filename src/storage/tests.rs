@@ -54,6 +54,31 @@ fn vote(term: u64, committed: bool) -> VoteRecord {
     VoteRecord { term, voted_for: 5, committed }
 }
 
+/// Keeps out a time that is too early, and would expire the newest keys at once.
+#[tokio::test]
+async fn the_time_of_the_last_write_lasts_until_a_program_starts_that_does_not_keep_it() {
+    let folder = Folder::new();
+    let database = open_ok(folder.path()).database;
+    assert_eq!(database.stored_by.get(), None);
+    database.stored_by.cover(5_000);
+    append(&database, rows(1, 0..1)).await.unwrap();
+    drop(database);
+
+    for _ in 0..2 {
+        assert_eq!(open_ok(folder.path()).database.stored_by.get(), Some(5_250));
+    }
+
+    // Such a program counts its start, and keeps the other rows.
+    let connection = rusqlite::Connection::open(folder.path().join(DATABASE_FILE)).unwrap();
+    let mut state = node_state::NodeState::load(&connection).ok().unwrap();
+    state.put(STARTS, 4);
+    state.save(&connection).ok().unwrap();
+    drop(connection);
+    for _ in 0..2 {
+        assert_eq!(open_ok(folder.path()).database.stored_by.get(), None);
+    }
+}
+
 /// Shows R2.
 #[tokio::test]
 async fn what_was_written_is_there_after_reopening() {

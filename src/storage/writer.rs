@@ -18,7 +18,8 @@ use super::request::{Done, Request};
 use super::{
     DISPLACED_BY, Directory, DurableState, FIRST_INDEX, Facts, FoundedOn, HighWaterMark, IS_REVERTED,
     Identity, LogPosition, LogRow, MARK_SYNC_EVERY, MARK_SYNC_REST, MARK_SYNC_REST_MAX, RECOVERED_FROM,
-    RESTORED_FROM, RESTORES_NOTHING, STARTS, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED, fsync,
+    RESTORED_FROM, RESTORES_NOTHING, STARTS, StoredBy, UNFINISHED, VoteRecord, WAS_MEMBER, WAS_REMOVED,
+    fsync,
 };
 use crate::config::Synchronous;
 use crate::mode::Mode;
@@ -88,6 +89,7 @@ pub(super) struct Writer {
     pub(super) committed: Arc<Mutex<Option<LogPosition>>>,
     // By tokio's clock, which is the system's on a thread, and virtual in a simulation.
     pub(super) committed_written: Instant,
+    pub(super) stored_by: StoredBy,
     mark_synced: Instant,
     /// The time that the last sync of the mark took.
     mark_sync_took: Duration,
@@ -118,6 +120,7 @@ impl Writer {
             first_row: None,
             committed: Arc::default(),
             committed_written: Instant::now(),
+            stored_by: StoredBy::default(),
             mark_synced: Instant::now(),
             mark_sync_took: Duration::ZERO,
             synchronous: Synchronous::Full,
@@ -243,6 +246,7 @@ impl Writer {
     }
 
     fn commit(&mut self) -> Result<(), Fault> {
+        self.stored_by.save(&mut self.state);
         if self.state.is_changed {
             self.state.save(&self.connection)?;
         }

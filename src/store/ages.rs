@@ -58,6 +58,8 @@ pub(crate) struct Downtime {
     pub ages: AgeReport,
     /// The time since then, by its wall clock.
     pub ms: Option<u64>,
+    /// The time since it last stored data, by the same clock. That covers the writes after the last save.
+    pub idle_ms: Option<u64>,
 }
 
 impl Ages {
@@ -71,12 +73,17 @@ impl Ages {
             return ages;
         }
 
-        let shortest_ms = downtimes.iter().flatten().filter_map(|downtime| downtime.ms).min();
-        let Some(saved_by) = shortest_ms.and_then(|ms| now.checked_sub(Duration::from_millis(ms))) else {
-            return ages;
-        };
-        for downtime in downtimes.iter().flatten().filter(|downtime| downtime.ms.is_some()) {
-            ages.merge(&Ages::of(&downtime.ages, saved_by), through, now);
+        let downtimes = downtimes.iter().flatten();
+        let ago = |ms: u64| now.checked_sub(Duration::from_millis(ms));
+        if let Some(saved_by) = downtimes.clone().filter_map(|downtime| downtime.ms).min().and_then(ago) {
+            for downtime in downtimes.clone().filter(|downtime| downtime.ms.is_some()) {
+                ages.merge(&Ages::of(&downtime.ages, saved_by), through, now);
+            }
+        }
+
+        // Any node may hold the newest version, so each must know when it got its last one: `None` is the least.
+        if let Some(at) = downtimes.map(|downtime| downtime.idle_ms).min().flatten().and_then(ago) {
+            ages.merge(&Ages { marks: vec![Mark { through, at }], open_until: None }, through, now);
         }
         ages
     }
@@ -209,6 +216,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_last_writes_are_as_old_as_every_node_has_been_idle() {
+        let now = Instant::now() + Duration::from_secs(60);
+        let idle = |idle_ms| Some(Downtime { idle_ms, ..Downtime::default() });
+        let age = |downtimes: &[_]| Ages::after_outage(downtimes, 7, now).written_by(7).map(|at| now - at);
+
+        assert_eq!(age(&[idle(Some(50_000)), idle(Some(20_000))]), Some(Duration::from_secs(20)));
+        assert_eq!(age(&[idle(Some(50_000)), idle(None)]), None);
+        assert_eq!(age(&[idle(Some(50_000)), None]), None);
     }
 
     #[test]

@@ -254,7 +254,8 @@ impl Expiry {
     /// thread has only just stored it.
     fn time_left(&self, entry: &Entry) -> Option<u64> {
         let ttl = entry.change.ttl()?;
-        Some(millis(self.machine.expirations.left_of(entry).unwrap_or(ttl.duration())))
+        let left = self.machine.expirations.left_of(&entry.key, entry.version..=entry.version);
+        Some(millis(left.unwrap_or(ttl.duration())))
     }
 }
 

@@ -306,13 +306,7 @@ impl FollowerNode {
     /// Reads a key from the last complete store.
     pub(crate) fn read_own_copy(&self, key: &str) -> Result<Found, ReadError> {
         let (store, _) = self.complete_store().map_err(ReadError::Unavailable)?;
-        let found = Found::live(store.get(key)).ok_or(ReadError::KeyNotFound)?;
-
-        // Another thread may have stored this version, and not yet told the machine its deadline.
-        if found.expires {
-            drop(self.core.lock());
-        }
-        Ok(found)
+        Found::live(store.get(key)).ok_or(ReadError::KeyNotFound)
     }
 
     /// The error for a read that only the leader serves.

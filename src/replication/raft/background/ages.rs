@@ -48,6 +48,8 @@ pub(crate) struct AgeKeeper {
     unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// What the file said at the start.
     saved: SavedAges,
+    /// The member has started with data, of which some may have expired.
+    has_past: bool,
     /// The saved ages are in effect, with the downtime if this member had to add it.
     is_loaded: SetOnce<()>,
 }
@@ -57,25 +59,19 @@ impl AgeKeeper {
     pub(crate) fn open(cluster: Arc<Cluster>, reader: Reader, env: &Environment) -> AgeKeeper {
         let file = AgesFile::new(cluster.database.directory().clone(), env.disk.clone());
         let saved = file.load(&data_of(&cluster));
-        AgeKeeper { cluster, reader, file, unix_ms: env.unix_ms.clone(), saved, is_loaded: SetOnce::new() }
+        let has_past = !saved.ages.is_empty() || cluster.database.stored_by.get().is_some();
+        let unix_ms = env.unix_ms.clone();
+        AgeKeeper { cluster, reader, file, unix_ms, saved, has_past, is_loaded: SetOnce::new() }
     }
 
     /// Fails while this member may hold keys that expired in a downtime, and may be the one to delete them.
     pub(crate) fn check_expired(&self) -> Result<(), Unavailable> {
-        if self.is_loaded.initialized() || self.saved.ages.is_empty() {
-            return Ok(());
+        if self.has_past && !self.is_loaded.initialized() && self.cluster.known_leader()?.is_self {
+            let message =
+                "this leader has just started, and has yet to delete the keys that have expired: try again";
+            return Err(Unavailable::new(Reason::Incomplete, message));
         }
-        match self.cluster.leader() {
-            Some(leader) if !leader.is_self => Ok(()),
-            Some(_) => Err(Unavailable::new(
-                Reason::Incomplete,
-                "this leader has just started, and has yet to delete the keys that have expired: try again",
-            )),
-            None => Err(Unavailable::new(
-                Reason::NoLeader,
-                "no leader is known: an election is in progress, or no majority is up",
-            )),
-        }
+        Ok(())
     }
 
     /// The same check, for which it waits up to `time_limit`.
@@ -90,8 +86,12 @@ impl AgeKeeper {
     /// What this member tells another that asks for its ages.
     pub(crate) fn reply(&self) -> AgesReply {
         let ages = self.reader.machine.expirations.ages().report(Instant::now());
-        let downtime = (!self.is_loaded.initialized()).then(|| self.saved.downtime((self.unix_ms)()));
+        let downtime = (!self.is_loaded.initialized()).then(|| self.downtime());
         AgesReply { ages, downtime }
+    }
+
+    fn downtime(&self) -> Downtime {
+        self.saved.downtime(self.cluster.database.stored_by.get(), (self.unix_ms)())
     }
 
     /// Loads the saved ages, then exchanges and saves them while any key or idempotency record expires. Never ends.
@@ -124,7 +124,7 @@ impl AgeKeeper {
 
     /// Saves the ages of the last writes before a stop. A file that was not taken up yet stays as it is.
     pub(crate) async fn close(&self) {
-        if self.is_loaded.initialized() && self.reader.machine.expirations.has_keys() {
+        if self.is_loaded.initialized() && !self.reader.machine.expirations.is_empty() {
             self.save().await;
         }
     }
@@ -139,12 +139,13 @@ impl AgeKeeper {
 
         // Whoever adds the downtime, this member may lead before the leases could be renewed.
         let expirations = &self.reader.machine.expirations;
-        if let Some(ms) = self.saved.downtime((self.unix_ms)()).ms {
+        let downtime = self.downtime();
+        if let Some(ms) = downtime.ms.or(downtime.idle_ms) {
             expirations.spare_leases(Duration::from_millis(ms));
         }
         expirations.learn(&Ages::of(&self.saved.ages, started_at), self.reader.applied().version, true).await;
 
-        if self.cluster.is_leader() && !self.saved.ages.is_empty() {
+        if self.has_past && self.cluster.is_leader() && expirations.newest_aged() > 0 {
             self.add_downtime().await;
             expirations.delete_overdue();
             expirations.wait_for_overdue().await;
@@ -155,7 +156,7 @@ impl AgeKeeper {
     /// Adds the time for which a majority of the voters was down. No other leader can have run meanwhile.
     async fn add_downtime(&self) {
         let mut downtimes = self.ask_all().await;
-        downtimes.push(Some(self.saved.downtime((self.unix_ms)())));
+        downtimes.push(Some(self.downtime()));
 
         let voters = self.cluster.members().iter().filter(|member| member.is_voter).count();
         if downtimes.len() > voters / 2 {

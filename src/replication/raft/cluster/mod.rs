@@ -141,6 +141,12 @@ impl Cluster {
         Some(Leader { storage_id, node_id, url, term, is_self })
     }
 
+    /// The leader, or the error for a client if none is known.
+    pub(super) fn known_leader(&self) -> Result<Leader, Unavailable> {
+        let message = "no leader is known: an election is in progress, or no majority is up";
+        self.leader().ok_or_else(|| Unavailable::new(Reason::NoLeader, message))
+    }
+
     /// The term and the member of [`Cluster::leader`].
     pub(super) fn leadership(&self) -> Option<(u64, StorageId)> {
         let metrics = self.core.metrics();

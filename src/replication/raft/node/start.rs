@@ -161,7 +161,13 @@ pub(crate) async fn start(
     let snapshots = applier.snapshots();
     let reader = applier.reader();
     env.tasks.spawn_until_stopped("watches", machine.watches.clone().dispatch());
-    let log = Log::new(database.clone(), &facts, settings.limits.batch_max_bytes, settings.log_cache_bytes());
+    let log = Log::new(
+        database.clone(),
+        &facts,
+        settings.limits.batch_max_bytes,
+        settings.log_cache_bytes(),
+        env.unix_ms.clone(),
+    );
     let own = (storage_id, settings.node_id.clone(), env.advertise.to_string());
     machine
         .hash_check

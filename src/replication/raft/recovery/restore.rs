@@ -392,7 +392,7 @@ async fn read(
         applier.install_snapshot(&held.meta, held.snapshot).await.map_err(text)?;
     }
     let applied = |applier: &Applier| applier.reader().applied();
-    let log = Log::new(database.clone(), facts, READ_BYTES, 0);
+    let log = Log::new(database.clone(), facts, READ_BYTES, 0, Arc::new(unix_ms));
     let (_, end) = log.ends();
     let committed = facts.committed.map_or(0, |committed| committed.index);
     let mut next = match applied(&applier).index {

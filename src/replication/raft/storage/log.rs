@@ -11,6 +11,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ pub(crate) struct Log(Arc<LogInner>);
 
 struct LogInner {
     database: Arc<Database>,
+    /// The wall clock.
+    unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Bytes of entries in one answer to a reader that accepts less than it asked for.
     read_bytes_max: usize,
     /// Bytes of the newest entries that are kept in memory (and always the last one).
@@ -73,6 +76,7 @@ impl Log {
         facts: &Facts,
         read_bytes_max: usize,
         cache_bytes_max: usize,
+        unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     ) -> Log {
         let index = |position: Option<LogPosition>| position.map_or(0, |position| position.index);
         // This cannot underflow: a log without entries has its purged position as the last one.
@@ -87,6 +91,7 @@ impl Log {
         };
         Log(Arc::new(LogInner {
             database,
+            unix_ms,
             read_bytes_max,
             cache_bytes_max,
             state: Mutex::new(state),
@@ -177,7 +182,7 @@ pub(crate) fn limited(entries: impl IntoIterator<Item = LogEntry>, bytes_max: us
 /// The bytes of an entry in a message, roughly.
 pub(crate) fn size_of_entry(entry: &LogEntry) -> usize {
     let text = match &entry.payload {
-        openraft::EntryPayload::Normal(command) => command.text().get().len(),
+        EntryPayload::Normal(command) => command.text().get().len(),
         _ => 0,
     };
     text + ENTRY_OVERHEAD_BYTES
@@ -350,6 +355,10 @@ impl RaftLogStorage<Types> for Log {
         let mut rows = Vec::new();
         let mut state = self.0.state.lock();
         for entry in entries {
+            // A new leader's own first entry must not hide how long the cluster was down.
+            if matches!(entry.payload, EntryPayload::Normal(_)) {
+                self.0.database.stored_by.cover((self.0.unix_ms)());
+            }
             rows.push(LogRow { position: position(&entry.log_id()), command: command_text(&entry.payload) });
             state.push(entry, self.0.cache_bytes_max);
         }

@@ -1,6 +1,7 @@
 //! Log and machine together, as openraft uses them: its own suite, and what the suite does not look at.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use futures::stream;
 use openraft::alias::OneshotOf;
@@ -34,7 +35,7 @@ fn open_both(folder: &Path) -> (Log, Applier) {
     let Opened { database, facts, .. } =
         open(folder, 1, Synchronous::Full, &Disk::Threads).unwrap_or_else(|error| panic!("{error}"));
     let applier = Applier::new(database.directory(), Disk::Threads).unwrap();
-    (Log::new(database.into(), &facts, 1000, 32 << 20), applier)
+    (Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0)), applier)
 }
 
 #[test]

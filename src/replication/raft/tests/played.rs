@@ -262,7 +262,7 @@ impl Play {
             open(folder.path(), ME, Synchronous::Full, &Disk::Simulated(disk)).unwrap();
         database.join_cluster(CLUSTER).await.unwrap();
         database.become_member().await.unwrap();
-        let mut log = Log::new(Arc::new(database), &facts, 1000, 32 << 20);
+        let mut log = Log::new(Arc::new(database), &facts, 1000, 32 << 20, Arc::new(|| 0));
         log.append(entries, IOFlushed::noop()).await.unwrap();
         // On disk after everything before it.
         log.save_vote(&vote).await.unwrap();

@@ -183,7 +183,7 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
     let database = Arc::new(database);
     let applier = Applier::new(&folder.directory(), disk(Duration::ZERO)).unwrap();
     let mut applier = applier.ordered_after(database.clone());
-    let mut log = Log::new(database.clone(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.clone(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     log.append(entries(2, 1..51), IOFlushed::noop()).await.unwrap();
     database.flush().await.unwrap();
     assert_eq!(last(folder.path()), Some(position((2, 50))));
@@ -211,7 +211,7 @@ async fn a_snapshot_is_renamed_only_after_its_log_is_durable() {
 async fn a_snapshot_beyond_the_log_becomes_its_end() {
     let folder = Folder::new();
     let Opened { database, facts, .. } = open_ok(folder.path());
-    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     log.append(entries(5, 1..41), IOFlushed::noop()).await.unwrap();
     log.purge(log_id((4, 50))).await.unwrap();
     let last = log.get_log_state().await.unwrap().last_log_id;
@@ -277,7 +277,7 @@ async fn entries_are_readable_before_and_reported_after_the_sync() {
     let disk = SimulatedDisk { latency: Arc::new(move || latency), tasks: Tasks::new() };
     let Opened { database, facts, .. } = open(folder.path(), 1, Synchronous::Full, &Disk::Simulated(disk))
         .unwrap_or_else(|error| panic!("{error}"));
-    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     let begun = Instant::now();
     let (signal, flushed) = <OneshotOf<Types> as Oneshot>::channel();
     log.append(entries(1, 1..4), IOFlushed::signal(signal)).await.unwrap();
@@ -291,14 +291,14 @@ async fn entries_are_readable_before_and_reported_after_the_sync() {
 async fn purged_entries_are_gone_from_memory_and_disk() {
     let folder = Folder::new();
     let Opened { database, facts, .. } = open_ok(folder.path());
-    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     log.append(entries(1, 0..9), IOFlushed::noop()).await.unwrap();
     log.purge(log_id((1, 5))).await.unwrap();
     let left: Vec<At> = (6..9).map(|index| (1, index)).collect();
     assert_eq!((ids(&mut log).await, log.ends()), (left.clone(), (6, 9)));
     drop(log);
     let Opened { database, facts, .. } = open_ok(folder.path());
-    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     assert_eq!((ids(&mut log).await, log.ends()), (left, (6, 9)));
 }
 
@@ -306,7 +306,7 @@ async fn purged_entries_are_gone_from_memory_and_disk() {
 async fn a_log_that_a_snapshot_overtook_goes_on_after_it() {
     let folder = Folder::new();
     let Opened { database, facts, .. } = open_ok(folder.path());
-    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20);
+    let mut log = Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0));
     log.append(entries(1, 0..9), IOFlushed::noop()).await.unwrap();
     log.purge(log_id((4, 100))).await.unwrap();
     let state = log.get_log_state().await.unwrap();
@@ -318,7 +318,10 @@ async fn a_log_that_a_snapshot_overtook_goes_on_after_it() {
     assert_eq!(ids(&mut log).await, [(5, 101), (5, 102)]);
     drop(log);
     let Opened { database, facts, .. } = open_ok(folder.path());
-    assert_eq!(ids(&mut Log::new(database.into(), &facts, 1000, 32 << 20)).await, [(5, 101), (5, 102)]);
+    assert_eq!(
+        ids(&mut Log::new(database.into(), &facts, 1000, 32 << 20, Arc::new(|| 0))).await,
+        [(5, 101), (5, 102)]
+    );
 }
 
 /// Keeps out the advice to empty a directory that only needs a newer release, or other permissions.

@@ -116,10 +116,14 @@ impl Sim {
         let leader = sim.once_whole().await;
         let due_at = Instant::now() + ttl;
         leader.quorum.write(write).await.expect("it is calm");
-
-        // Each follower has saved its age.
-        sleep(Duration::from_secs(1)).await;
         (sim, due_at)
+    }
+
+    /// The same, once each follower has saved the key's age.
+    async fn with_aged_key(seed: u64, ttl: Duration) -> (Sim, Instant) {
+        let started = Sim::with_expiring_key(seed, ttl).await;
+        sleep(Duration::from_secs(1)).await;
+        started
     }
 
     /// Kills the leader and these followers, and starts them again after `downtime`.
@@ -162,7 +166,7 @@ async fn assert_expires_at(leader: &LeaderHandle, due_at: Instant) {
 #[test]
 fn the_downtime_of_all_quorum_nodes_counts_once() {
     seeds::run(3, async {
-        let (sim, due_at) = Sim::with_expiring_key(3, Duration::from_secs(60)).await;
+        let (sim, due_at) = Sim::with_aged_key(3, Duration::from_secs(60)).await;
         sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
         sleep(Duration::from_secs(1)).await;
         let leader = sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
@@ -177,7 +181,7 @@ fn the_downtime_of_all_quorum_nodes_counts_once() {
 fn one_follower_whose_clock_jumps_ahead_expires_no_key() {
     for restarted in [&[0][..], &[0, 1]] {
         seeds::run(4, async {
-            let (sim, due_at) = Sim::with_expiring_key(4, Duration::from_secs(60)).await;
+            let (sim, due_at) = Sim::with_aged_key(4, Duration::from_secs(60)).await;
             let wrong = sim.once_whole().await.members[0].clone();
             sim.inner.lock().clocks_ahead_ms.insert(wrong, 3_600_000);
 
@@ -193,7 +197,7 @@ fn one_follower_whose_clock_jumps_ahead_expires_no_key() {
 #[test]
 fn a_follower_that_has_saved_no_ages_leaves_the_downtime_to_the_others() {
     seeds::run(5, async {
-        let (sim, due_at) = Sim::with_expiring_key(5, Duration::from_secs(60)).await;
+        let (sim, due_at) = Sim::with_aged_key(5, Duration::from_secs(60)).await;
         let unaware = sim.once_whole().await.members[0].clone();
         std::fs::remove_file(sim.directory(&unaware).join("ages")).expect("it has saved them");
 
@@ -201,4 +205,21 @@ fn a_follower_that_has_saved_no_ages_leaves_the_downtime_to_the_others() {
         assert_expires_at(&leader, due_at).await;
         sim.end().await
     });
+}
+
+/// Keeps out a TTL that starts over because no follower has saved the key's age, also if one clock is wrong.
+/// Shows G15.
+#[test]
+fn the_downtime_counts_for_a_key_that_was_written_just_before_all_quorum_nodes_crashed() {
+    for ahead_ms in [0, 3_600_000] {
+        seeds::run(6, async {
+            let (sim, due_at) = Sim::with_expiring_key(6, Duration::from_secs(60)).await;
+            let wrong = sim.once_whole().await.members[0].clone();
+            sim.inner.lock().clocks_ahead_ms.insert(wrong, ahead_ms);
+
+            let leader = sim.interrupt(&[0, 1], Duration::from_secs(20)).await;
+            assert_expires_at(&leader, due_at).await;
+            sim.end().await
+        });
+    }
 }

@@ -227,6 +227,40 @@ fn the_downtime_of_all_members_counts_and_leases_keep_their_grace() {
     });
 }
 
+/// Keeps out a TTL that starts over because no member has saved the key's age, or because a power cut takes that
+/// back. In odd seeds, one clock jumps ahead.
+/// Shows G15.
+#[test]
+fn the_downtime_counts_for_a_key_that_was_written_just_before_all_members_lost_power() {
+    seeds::run_all("raft", size(4, 12), &[], |seed, _| {
+        seeds::run(seed, async move {
+            let sim = Sim::calm(seed, Way::default()).await;
+            let due_at = Instant::now() + Duration::from_secs(60);
+            sim.write_leased(Duration::from_secs(10)).await;
+            sim.write_expiring("k", Duration::from_secs(60)).await;
+
+            for nth in 0..3 {
+                sim.kill(nth).await;
+            }
+            sleep(Duration::from_secs(20)).await;
+            sim.places[0].clock_ahead_ms.store(seed % 2 * 3_600_000, Ordering::Relaxed);
+            for nth in 0..3 {
+                sim.start(nth, false).await;
+            }
+
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+            sleep(Duration::from_secs(8)).await;
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+
+            sleep_until(due_at - Duration::from_millis(1)).await;
+            assert_eq!(sim.count_keys("k").await, 1, "seed {seed}");
+            sleep_until(due_at + Duration::from_secs(1)).await;
+            assert_eq!(sim.count_keys("k").await, 0, "seed {seed}");
+            sim.end().await
+        })
+    });
+}
+
 /// Keeps out one wrong clock that expires all keys of a running cluster, also once its member leads.
 /// Shows G15.
 #[test]

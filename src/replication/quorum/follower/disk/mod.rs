@@ -36,7 +36,7 @@ use crate::replication::quorum::Environment;
 use crate::replication::status::Timing;
 use crate::storage::disk::{Disk, disk_space, folder_bytes, needed_bytes};
 use crate::storage::throttle::Throttle;
-use crate::storage::{Directory, StorageStatus};
+use crate::storage::{Directory, StorageStatus, StoredBy};
 use crate::store::{Footprint, Version};
 use crate::wire::{Epoch, Incarnation, Refusal, RefusalReason, encode};
 use journal::{Journal, Position, Row};
@@ -131,6 +131,11 @@ impl FollowerDisk {
     /// The data directory.
     pub(super) fn directory(&self) -> &Directory {
         self.journal.database.directory()
+    }
+
+    /// The wall time by which the journal had all entries.
+    pub(super) fn stored_by(&self) -> &StoredBy {
+        &self.journal.database.stored_by
     }
 
     /// See [`Directory::lost`].

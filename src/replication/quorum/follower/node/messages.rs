@@ -262,7 +262,12 @@ impl FollowerNode {
     ) -> Result<T, Refusal> {
         let mut core = self.core.lock();
         let reply = match &self.disk {
-            Some(disk) => disk.record(&mut core.follower, message, handle)?,
+            Some(disk) => {
+                if !matches!(message.0, Message::Promise | Message::Heartbeat) {
+                    disk.stored_by().cover((self.env.unix_ms)());
+                }
+                disk.record(&mut core.follower, message, handle)?
+            }
             None => handle(&mut core.follower)?,
         };
         core.last_contact = Some(Instant::now());

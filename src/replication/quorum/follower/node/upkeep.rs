@@ -68,8 +68,9 @@ impl FollowerNode {
 
     /// The time since the ages were saved, unless a leader has brought this node up to date since.
     pub(super) fn downtime(&self) -> Option<Downtime> {
+        let stored_by = self.disk.as_ref()?.stored_by();
         let is_loaded = self.core.lock().follower.is_loaded();
-        is_loaded.then(|| self.saved_ages.downtime((self.env.unix_ms)()))
+        is_loaded.then(|| self.saved_ages.downtime(stored_by.get(), (self.env.unix_ms)()))
     }
 
     async fn attempt_checkpoint(&self, disk: &FollowerDisk) -> io::Result<()> {
