@@ -75,7 +75,7 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<WriteBody<'de>, A::Error> {
         let (mut key, mut value, mut bytes, mut unknown) = (None, None, None, None);
-        let mut keeps_ttl = false;
+        let mut keep_ttl = "null";
         let mut has_op = false;
         while let Some(Text(name)) = fields.next_key()? {
             match &*name {
@@ -85,12 +85,18 @@ impl<'de> Visitor<'de> for WriteBodyVisitor {
                 "key" => key = Some(fields.next_value::<Text<'_>>()?.0),
                 "value" => value = Some(fields.next_value()?),
                 "value_base64" => bytes = Some(fields.next_value::<&RawValue>()?),
-                "keep_ttl" => keeps_ttl = fields.next_value::<Option<bool>>()?.unwrap_or(false),
+                "keep_ttl" => keep_ttl = fields.next_value::<&RawValue>()?.get(),
                 _ if fields.next_value::<Option<IgnoredAny>>()?.is_none() => {}
                 "op" => has_op = true,
                 _ => unknown = unknown.or(Some(name)),
             }
         }
+
+        let keeps_ttl = match keep_ttl {
+            "true" => true,
+            "false" | "null" => false,
+            _ => return Err(de::Error::custom("`keep_ttl` must be true or false")),
+        };
 
         let text: Option<Text<'_>> = serde_json::from_str(bytes.map_or("null", RawValue::get))
             .map_err(|_| de::Error::custom("`value_base64` must be a string"))?;

@@ -12,12 +12,16 @@ use crate::http::codec::error::{ApiError, Code};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
+const FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 
 /// Returns true if a page of another site loads the response without CORS, as a script element does. The page
 /// cannot read it, but the element's `load` or `error` event would tell whether a key exists.
 fn is_embedded(headers: &HeaderMap) -> bool {
-    headers.get(FETCH_SITE).is_some_and(|site| site == "cross-site")
-        && headers.get(FETCH_MODE).is_some_and(|mode| mode == "no-cors")
+    let has = |name: HeaderName, value: &str| headers.get(name).is_some_and(|given| given == value);
+
+    // These two elements navigate as a frame does, but tell a 404 from a 200.
+    let is_object = || has(FETCH_DEST, "object") || has(FETCH_DEST, "embed");
+    has(FETCH_SITE, "cross-site") && (has(FETCH_MODE, "no-cors") || is_object())
 }
 
 /// Returns true if a browser sends the request to a name that is not this node's. `allowed` are the names under which browsers may

@@ -171,10 +171,12 @@ fn check_conditions(node: &Process) {
             );
         }
     }
-    // Fields that only another route knows, and one of the wrong type.
+    let mistyped = node.post("/write", &json!({"key": "c", "value": 2, "keep_ttl": 1})).unwrap();
+    assert!(mistyped.status == 400 && mistyped.body.to_string().contains("`keep_ttl` must be"));
+
+    // Fields that only another route knows.
     for (target, body) in [
         ("/write", json!({"op": "delete", "key": "c", "value": 2})),
-        ("/write", json!({"key": "c", "value": 2, "keep_ttl": "true"})),
         ("/delete", json!({"key": "c", "value": 2})),
         ("/delete", json!({"key": "c", "keep_ttl": true})),
         ("/api/command", json!({"op": "delete", "key": "c", "value_base64": "AA"})),
@@ -237,6 +239,10 @@ fn a_page_of_another_site_does_not_learn_whether_a_key_exists() {
 
     for target in ["/kv/k", "/kv/missing", "/read?key=k", "/v1/kv/k?raw"] {
         assert_eq!(status(target, "cross-site", "no-cors"), 403, "{target}");
+    }
+    for (element, expected) in [("object", 403), ("embed", 403), ("document", 200)] {
+        let mode = format!("navigate\r\nsec-fetch-dest: {element}");
+        assert_eq!(status("/kv/k", "cross-site", &mode), expected, "{element}");
     }
     for (site, mode) in [("cross-site", "cors"), ("cross-site", "navigate"), ("same-origin", "no-cors")] {
         assert_eq!(status("/kv/k", site, mode), 200, "{site} {mode}");
