@@ -66,7 +66,7 @@ settings! {
         port PORT = "5000", "5000", "port for clients and other nodes; 0 lets the system choose";
         advertise ADVERTISE = "", "node1.example.org:5000", "host:port at which other nodes reach this one; the address it listens on if not set. Required with HOST=0.0.0.0, except on a follower, which uses the host name";
         cluster_token CLUSTER_TOKEN = "", "a-long-random-text", "bearer token that all nodes share; clients need it too, unless it is local-only or ALLOW_ANONYMOUS is 1";
-        allow_anonymous ALLOW_ANONYMOUS = "0", "1", "1 lets clients read and write without CLUSTER_TOKEN, unless there is an AUTH_FILE or a TLS_CLIENT_CA";
+        allow_anonymous ALLOW_ANONYMOUS = "", "1", "1 lets clients read and write without CLUSTER_TOKEN, unless there is an AUTH_FILE or a TLS_CLIENT_CA";
     }
 
     "Names and connections" {

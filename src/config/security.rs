@@ -59,13 +59,14 @@ impl Check<'_> {
 
     /// Returns true if the cluster's token protects the keys too. A file's always does, because it may change.
     pub(super) fn closes_without_file(&mut self, settings: &Settings) -> bool {
-        if self.switch(&ALLOW_ANONYMOUS) {
+        let is_given = self.given(&ALLOW_ANONYMOUS).is_some();
+        if is_given && self.switch(&ALLOW_ANONYMOUS) {
             return false;
         }
 
         let token = settings.cluster_token.as_deref();
         let is_public = token == Some(PUBLIC_TOKEN);
-        if is_public && self.given(&ALLOW_ANONYMOUS).is_some() && !self.errors.has(&ALLOW_ANONYMOUS) {
+        if is_public && is_given && !self.errors.has(&ALLOW_ANONYMOUS) {
             let problem = format!(
                 "{PUBLIC_TOKEN} is no secret, so it cannot keep clients out as ALLOW_ANONYMOUS=0 asks: give all \
                  nodes a secret, such as the output of `openssl rand -hex 32`"

@@ -29,6 +29,8 @@ fn the_settings_in_force_are_printed_without_secrets() {
     assert_eq!(line("ROLE")[1..], ["follower", "given"]);
     assert_eq!(line("MIN_DELAY")[1..], ["0", "given"]);
     assert_eq!(line("WRITE_TIMEOUT")[1..], ["2s", "default"]);
+    // An explicit 0 stops a node whose token is `local-only`, so it is not the default.
+    assert!(!line("ALLOW_ANONYMOUS").contains(&"0"), "{stdout}");
     for setting in quorate::config::SETTINGS {
         line(setting.name);
     }
