@@ -31,6 +31,9 @@ const ADVICE: &str = r#"<span id="remedy"></span>"#;
 /// The places of the cluster's name.
 const TITLE: &str = "<title>quorate</title>";
 const NAME: &str = r#"<b id="cluster-name"></b>"#;
+/// The token that the login asks for, and what takes its place at a node without `AUTH_FILE`.
+const ISSUED_TOKEN: &str = "a token from <code>quorate token new</code>";
+const CLUSTER_TOKEN: &str = "the nodes' <code>CLUSTER_TOKEN</code>";
 /// The place of the nodes.
 const NODES: &str = r#"<tbody id="nodes"></tbody>"#;
 
@@ -108,10 +111,11 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     responses((status = 200, description = "A page for people", content_type = "text/html", body = String)))]
 pub(crate) async fn page(State(api): State<Arc<Api>>) -> Response {
     if api.caller().is_nobody() {
-        return file(
-            "text/html; charset=utf-8",
-            Body::from(PAGE.replacen("dashboard/page.js", "dashboard/shell/login.js", 1)),
-        );
+        let mut page = PAGE.replacen("dashboard/page.js", "dashboard/shell/login.js", 1);
+        if !api.security.has_auth_file() {
+            page = page.replacen(ISSUED_TOKEN, CLUSTER_TOKEN, 1);
+        }
+        return file("text/html; charset=utf-8", Body::from(page));
     }
     let status = api.informed_status().await;
     let Writes { headline, detail, advice, .. } = api.writes(&status);
@@ -206,7 +210,9 @@ mod tests {
     #[test]
     fn the_page_has_its_places_and_all_its_files() {
         assert!(
-            [EXPLANATION, ADVICE, TITLE, NAME, NODES].iter().all(|place| PAGE.matches(place).count() == 1)
+            [EXPLANATION, ADVICE, TITLE, NAME, NODES, ISSUED_TOKEN]
+                .iter()
+                .all(|place| PAGE.matches(place).count() == 1)
         );
         assert!(!PAGE.contains("=\"/"), "an absolute path fails below a proxy's prefix");
         assert!(PAGE.contains("\"dashboard/"));

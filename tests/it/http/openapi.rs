@@ -397,6 +397,16 @@ fn a_token_is_never_required_by_the_document() {
     }
 }
 
+/// Keeps out generated clients whose long poll returns a string: they take the first content type.
+#[test]
+fn the_json_of_a_watch_comes_before_its_event_stream() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let (_, text) = cluster.nodes[0].text("GET", "/openapi.json", None);
+    let (_, watch) = text.split_once(r#""/watch":"#).unwrap();
+    let (_, content) = watch.split_once(r#""content":{"#).unwrap();
+    assert!(content.starts_with(r#""application/json""#), "{content:.200}");
+}
+
 /// Keeps out two operations of one name: a client that is generated from the document would have only one of them.
 #[test]
 fn every_operation_has_a_name_of_its_own() {

@@ -47,6 +47,11 @@ fn a_stranger_gets_nothing_and_is_told_which_token_to_send() {
                 assert_eq!(stranger.ask(node, "GET /v1/kv/k", "").0, 403);
             }
             assert_eq!(Caller::default().ask(node, "GET /ready", "").0, 200);
+
+            let (_, login) = Caller::default().ask(node, "GET /", "");
+            assert!(
+                login.contains("requires the nodes' <code>CLUSTER_TOKEN") && !login.contains("token new")
+            );
         }
         assert_eq!(holder().done(secured.node(leader), "GET /read?key=k", "")["value"], "secret");
     }
@@ -62,6 +67,7 @@ fn allow_anonymous_opens_only_the_keys_and_only_without_a_file() {
     stranger.done(secured.node(0), "POST /write", WRITE);
     assert_eq!(stranger.ask(secured.node(0), "GET /backup", "").0, 401);
     assert_eq!(stranger.ask(secured.node(1), "GET /read?key=k", "").0, 401);
+    assert!(stranger.ask(secured.node(1), "GET /", "").1.contains("quorate token new"));
 }
 
 #[test]

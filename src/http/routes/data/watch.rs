@@ -174,7 +174,8 @@ impl WatchEvent<'_> {
     responses(
         (status = 200, description =
             "Events without end: put, delete, synced, lagged, unavailable. With `wait` the changes so far, and the version to resume from",
-            content((String = "text/event-stream"), (WatchResponse = "application/json")),
+            // Generators of clients take the first.
+            content((WatchResponse = "application/json"), (String = "text/event-stream")),
             headers(("quorate-history-id" = String, description = "The history of the versions in this response"))),
         ServiceErrors,
         (status = 410, description = "`purged`, with `first`: the changes after that version are not kept any more, or it is of another history"),
