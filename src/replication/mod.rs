@@ -59,7 +59,8 @@ pub enum Replication {
 
 /// Writes and reads.
 impl Replication {
-    /// Carries out a change and waits for its quorum. Every change of the data enters here.
+    /// Carries out a change and waits for its quorum. Every change of the data enters here, and so does a
+    /// transaction that only reads, which each mode serves as a linearizable read.
     pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
         match self {
             Self::Leader(leader) => leader.serve_write(request).await,
@@ -336,6 +337,15 @@ impl Replication {
     /// [`ClusterView::version`], without the rest of the status.
     pub(crate) fn version(&self) -> Version {
         self.applied().version
+    }
+
+    /// A version that covers every change that this node's store has shown before the call. [`Self::version`]
+    /// does not while another thread applies an entry, nor at a follower that holds entries above a gap.
+    pub(crate) fn store_version(&self) -> Version {
+        match self {
+            Self::Raft(raft) => raft.store_version(),
+            _ => self.version().max(self.machine().store().highest_version()),
+        }
     }
 
     /// How far this node's store is.

@@ -26,7 +26,7 @@ use crate::http::codec::error::{ApiError, Code, sent_status};
 use crate::http::routes::consul;
 use crate::http::routes::data::watch::event_source;
 use crate::http::server::connection::{Arrival, Respond};
-use crate::http::state::counters::is_write;
+use crate::http::state::counters::{OnlyReads, is_write};
 use crate::http::turns::{Turns, Work};
 use crate::http::{Api, ids};
 use crate::reason::Reason;
@@ -201,7 +201,8 @@ impl Respond for Gate {
         let required = operation.map_or(Principal::Anybody, |(_, required)| *required);
         Work::begin(if required == Principal::Peer { Work::OfNode } else { Work::Small });
         let access = Access { required, route: route.map(|route| &*route.pattern), origin };
-        if is_write(&method, &traffic.path) == Some(true) {
+        let mut is_write = is_write(&method, &traffic.path);
+        if is_write == Some(true) {
             api.observer.arrived(cycle);
         }
         if route.is_some_and(|route| route.is_consul) {
@@ -243,6 +244,9 @@ impl Respond for Gate {
             }
             Ok(()) => self.dispatch(route, access, request).await,
         };
+        if response.extensions().get::<OnlyReads>().is_some() {
+            is_write = Some(false);
+        }
         if response.status() >= StatusCode::BAD_REQUEST {
             response = self.write_error(response, (&method, &traffic.path), logged_sender, trace.as_ref());
         }
@@ -266,7 +270,7 @@ impl Respond for Gate {
         }
         // A stream counts its messages itself, the first one too.
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            api.traffic.count(traffic, &method, response.status(), at.elapsed());
+            api.traffic.count(traffic, is_write, response.status(), at.elapsed());
         }
         *response.status_mut() = sent_status(&traffic.path, response.status());
         response

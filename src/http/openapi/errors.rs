@@ -102,6 +102,9 @@ pub(super) struct ErrorResponse {
     reason: Option<String>,
     /// The version of the key, the one that the write was given, or the one up to which the node holds everything.
     version: Option<u64>,
+    /// In the `key_not_found` of `/read`: a version that covers the key's delete. A read with it as `min_version`
+    /// shows no earlier value.
+    store_version: Option<u64>,
     /// The number of followers that acknowledged the write in time.
     acks: Option<usize>,
     /// The number of followers that the write required, in `quorum_timeout`.
@@ -183,7 +186,8 @@ mod tests {
         let leader = crate::address::PeerUrl::parse("a:1").unwrap();
         let client_urls = crate::wire::ClientUrls::new(&leader, crate::address::ClientUrl::parse("b:1").ok());
         let of_old_history = Query::parse(Some("history_id=old"), &["history_id"]).unwrap();
-        let errors: [ApiError; 8] = [
+        let errors: [ApiError; 9] = [
+            ApiError::from(ReadError::KeyNotFound).with("store_version", 9_u64),
             Unavailable::new(Reason::Recovering, "").into(),
             ApiError::from(WriteFailure::NotLeader { leader: Some(leader.to_string()) })
                 .for_clients(&client_urls)

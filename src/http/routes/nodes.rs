@@ -149,20 +149,24 @@ pub(crate) fn description() -> PathItem {
 }
 
 /// Checks the path after the node's name, as it came and percent-decoded.
-pub(super) fn check_path(path: &str, decoded: &str) -> Result<(), ApiError> {
+fn check_path(path: &str, decoded: &str) -> Result<(), ApiError> {
     if !is_relayed(path) {
         return Err(ApiError::new(
             Code::NotFound,
             format!("/{path} is not relayed: send it to that node itself"),
         ));
     }
-    // Decoded, because a proxy between the nodes may decode the path before it resolves it.
-    if decoded.split(['/', '\\']).any(|segment| matches!(segment, "." | "..")) {
+    if has_dot_segment(decoded) {
         return Err(ApiError::invalid(
             "a path with . or .. is not relayed: name such a key in read?key=, or in the body of write",
         ));
     }
     Ok(())
+}
+
+/// Takes the decoded path, because a proxy between the nodes may decode it before it resolves it.
+pub(super) fn has_dot_segment(decoded: &str) -> bool {
+    decoded.split(['/', '\\']).any(|segment| matches!(segment, "." | ".."))
 }
 
 fn is_relayed(path: &str) -> bool {

@@ -18,15 +18,25 @@ pub(super) fn is_cut_off(api: &Api, failure: &ApiError) -> bool {
 
 /// The leader's response to a `GET` that [`is_cut_off`], or else its `failure`.
 pub(super) async fn read_at_leader(api: &Api, head: &Parts, failure: ApiError) -> Result<Response, ApiError> {
+    send_to_leader(api, head, Bytes::new(), failure).await
+}
+
+/// The same for a read with a body.
+pub(super) async fn send_to_leader(
+    api: &Api,
+    head: &Parts,
+    body: Bytes,
+    failure: ApiError,
+) -> Result<Response, ApiError> {
     if !is_cut_off(api, &failure) {
         return Err(failure);
     }
 
     let Some(leader) = api.replication.leader_url() else { return Err(failure) };
     let path = head.uri.path().trim_start_matches('/');
-    if nodes::check_path(path, &decode_path(path)?).is_err() {
+    if nodes::has_dot_segment(&decode_path(path)?) {
         return Err(failure);
     }
 
-    Box::pin(nodes::send(api, "the leader", &leader, path, head, Bytes::new())).await.or(Err(failure))
+    Box::pin(nodes::send(api, "the leader", &leader, path, head, body)).await.or(Err(failure))
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 
 use crate::http::codec::error::sent_status;
@@ -88,12 +90,18 @@ impl Traffic {
     }
 
     /// Counts a response, which began so long after the headers of its request had come. `status` is the native one, which tells a
-    /// rejection from an unknown outcome.
-    pub(crate) fn count(&self, route: &RouteTraffic, method: &Method, status: StatusCode, took: Duration) {
+    /// rejection from an unknown outcome. `is_write` is `None` if the request concerns no key.
+    pub(crate) fn count(
+        &self,
+        route: &RouteTraffic,
+        is_write: Option<bool>,
+        status: StatusCode,
+        took: Duration,
+    ) {
         *route.by_status.lock().entry(sent_status(&route.path, status).as_u16()).or_default() += 1;
         route.durations.record(took);
         let OutcomeCounts { writes, reads, refused, unknown, unavailable } = &self.outcomes;
-        let outcome = match (is_write(method, &route.path), status.as_u16()) {
+        let outcome = match (is_write, status.as_u16()) {
             (None, _) => return,
             (Some(true), 200) => writes,
             (Some(true), 503) => {
@@ -142,6 +150,15 @@ impl Traffic {
     }
 }
 
+/// Marks the response to a transaction that only reads. Its method and path are those of a write.
+#[derive(Clone)]
+pub(crate) struct OnlyReads;
+
+/// Has a response counted as that of a read.
+pub(crate) fn count_as_read(response: impl IntoResponse) -> Response {
+    (Extension(OnlyReads), response).into_response()
+}
+
 /// Returns true for a change of a key, and false for a read of one.
 pub(crate) fn is_write(method: &Method, path: &str) -> Option<bool> {
     match (method, path) {
@@ -169,12 +186,8 @@ mod tests {
             Traffic::new(&["/write", "/read", "/delete", "/kv/{*key}", "/raft/append"].map(str::to_owned));
         let count = |method: Method, path: Option<&str>, status: u16| {
             let status = StatusCode::from_u16(status).unwrap();
-            traffic.count(
-                traffic.route(path.and_then(|path| traffic.find(path))),
-                &method,
-                status,
-                Duration::from_millis(1),
-            );
+            let route = traffic.route(path.and_then(|path| traffic.find(path)));
+            traffic.count(route, is_write(&method, &route.path), status, Duration::from_millis(1));
         };
         count(Method::POST, Some("/write"), 200);
         count(Method::POST, Some("/write"), 504);

@@ -36,6 +36,15 @@ impl Action {
         }
     }
 
+    /// Returns true if it stores nothing, whatever the store holds. It is then served as a linearizable read.
+    pub(crate) fn only_reads(&self) -> bool {
+        match self {
+            Action::Write(_) => false,
+            Action::Transaction(transaction) => transaction.only_reads(),
+            Action::Intent(intent) => intent.only_reads(),
+        }
+    }
+
     /// A client's transaction in which the writes of these keys have `keep_ttl`.
     pub fn keeping_ttls(self, keys: KeptKeys) -> Action {
         if keys == KeptKeys::default() { self } else { self.within(|intent| Intent::KeepTtl(keys, intent)) }

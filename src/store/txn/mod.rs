@@ -140,6 +140,12 @@ impl Transaction {
         }
     }
 
+    /// Returns true if it stores nothing in either branch. An idempotency record would be stored.
+    pub(crate) fn only_reads(&self) -> bool {
+        let mut operations = self.then.iter().chain(&self.otherwise);
+        self.retry.is_none() && operations.all(|operation| operation.changed_key().is_none())
+    }
+
     /// All keys that it compares, changes or reads.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         let compared = self.comparisons.iter().map(|comparison| &comparison.key);

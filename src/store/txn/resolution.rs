@@ -58,6 +58,15 @@ impl Intent {
         }
     }
 
+    pub(super) fn only_reads(&self) -> bool {
+        match self {
+            Intent::RequireLeases(_, transaction) => transaction.only_reads(),
+            Intent::CompareBytes(_, intent) => intent.only_reads(),
+            Intent::Consul(ops) => !ops.iter().any(|op| op.verb.writes()),
+            _ => false,
+        }
+    }
+
     pub(crate) fn kept_keys(&self) -> Option<&KeptKeys> {
         if let Intent::KeepTtl(keys, _) = self { Some(keys) } else { None }
     }

@@ -9,6 +9,7 @@ use super::partitions::cut;
 use crate::support::command::{run, text_of};
 use crate::support::members::Members;
 use crate::support::processes::{Client, TIME_LIMIT, TOKEN, until};
+use crate::support::raw::post_bytes;
 use crate::support::turns;
 
 fn transfer(members: &Members, from: usize, to: usize) -> (i32, String, String) {
@@ -134,10 +135,15 @@ fn the_leader_serves_the_reads_that_wait_at_a_member_that_stops() {
         stream.write_all(format!("GET {target} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).unwrap();
         stream
     });
+    let mut transaction = TcpStream::connect(members.nodes[stopped].addr()).unwrap();
+    let body = br#"{"then":[{"op":"read","key":"k"}]}"#;
+    transaction.write_all(&post_bytes("/txn", "content-type: application/json\r\n", body)).unwrap();
     // Connections are accepted in order.
     assert_eq!(members.nodes[stopped].get("/read?key=k&consistency=local").unwrap().ok()["value"], "old");
     members.nodes[stopped].stop();
 
+    let response = text_of(&mut transaction);
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("new"), "{response}");
     for ((target, status, text), mut stream) in reads.into_iter().zip(streams) {
         let response = text_of(&mut stream);
         assert!(

@@ -26,6 +26,7 @@ pub(crate) mod listing_consistency;
 mod peers_name;
 pub(crate) mod prefix_delete;
 pub(crate) mod raft;
+mod read_transactions;
 pub(crate) mod removals;
 pub(crate) mod replicas;
 pub(crate) mod retries;

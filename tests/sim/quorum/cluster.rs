@@ -626,7 +626,7 @@ impl Sim {
         // It may be one of those that are changed.
         let condition = compared.map(|key| (key, known[key]));
         let read = rng.bool().then(|| rng.usize(..KEYS));
-        keys.truncate(rng.usize(1..=3));
+        keys.truncate(rng.usize(..=3));
         let is_retried = rng.bool();
         let (parts, ids, floors, called, nth, request) = {
             let inner = &mut *self.inner.lock();
@@ -670,6 +670,9 @@ impl Sim {
                 if is_settled {
                     let changes = transactions.answered(nth, &outcome);
                     history.answer(called, changes, outcome.version);
+                }
+                if parts.is_empty() && !is_retried {
+                    self.network.count("transactions that only read");
                 }
                 if !outcome.succeeded {
                     self.network.count("transactions that did something else");

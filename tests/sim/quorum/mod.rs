@@ -14,7 +14,7 @@ use crate::intents::{self, Workload};
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
-const MUST_HAPPEN: [&str; 46] = [
+const MUST_HAPPEN: [&str; 47] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -49,6 +49,7 @@ const MUST_HAPPEN: [&str; 46] = [
     "writes refused",
     "writes unknown",
     "transactions done",
+    "transactions that only read",
     "transactions that did something else",
     "parts of transactions seen",
     "writes built on transactions seen",

@@ -638,8 +638,11 @@ impl Sim {
                             known[key] = version;
                         }
                     }
-                    5..=7 => {
+                    5 | 6 => {
                         self.read_linearizable(nth, &member, key).await;
+                    }
+                    7 => {
+                        self.read_two_keys(nth, &member, key).await;
                     }
                     8 => self.read(nth, &member, key, known[key]).await,
                     _ => self.read(nth, &member, key, 0).await,
@@ -817,6 +820,35 @@ impl Sim {
             }
             Some(Err(error)) => panic!("seed {}: {error}", self.plan.seed),
         }
+    }
+
+    /// Reads this key and the next in a transaction that only reads. Returns whether it was served.
+    async fn read_two_keys(&self, nth: usize, member: &Member, key: Key) -> bool {
+        // No key is at that version, so it reads the key of its condition too.
+        let sent = SentTransaction {
+            condition: Some((key, Version::MAX)),
+            read: Some((key + 1) % KEYS),
+            ..SentTransaction::default()
+        };
+        let (looked, called, transaction, request) = {
+            let inner = &mut *self.inner.lock();
+            let (transaction, request) = inner.transactions.request(sent, false, None);
+            (inner.oracle.ask(key, None, None), inner.history.call(), transaction, request)
+        };
+
+        let result = while_alive(member, request.send(|request| member.raft.submit(request))).await;
+        self.trace(format!("n{nth} transaction that reads key {key} and the next: {result:?}"));
+        let outcome = match result {
+            Some(Ok(written)) => written.transaction.expect("a transaction has an outcome"),
+            None | Some(Err(WriteFailure::Refused(_))) => return false,
+            Some(Err(error)) => panic!("seed {}: a read has failed as a write does: {error}", self.plan.seed),
+        };
+
+        let Inner { oracle, transactions, history, .. } = &mut *self.inner.lock();
+        history.answer(called, transactions.answered(transaction, &outcome), outcome.version);
+        oracle.shown(looked, outcome.results[0].version, outcome.results[0].value.as_ref().map(number_of));
+        self.network.count("transactions that only read");
+        true
     }
 
     /// Sends a transaction; and again to any member while nobody knows its outcome, if it may be sent again.
@@ -1123,6 +1155,11 @@ impl Sim {
             let written = self.write(nth, &member, key).await;
             let read = self.read_linearizable(nth, &member, key).await;
             assert_eq!((written, read), (None, None), "seed {}: a minority answers", self.plan.seed);
+            assert!(
+                !self.read_two_keys(nth, &member, key).await,
+                "seed {}: a minority reads",
+                self.plan.seed
+            );
             self.network.count("minority asked");
         }
         if is_whole {

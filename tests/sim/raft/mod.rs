@@ -21,7 +21,7 @@ use crate::intents::{self, Workload};
 use crate::seeds::{self, Outcome};
 use crate::size::size;
 
-const MUST_HAPPEN: [&str; 73] = [
+const MUST_HAPPEN: [&str; 74] = [
     "state hashes agreed",
     "clusters that begin with a backup",
     "long way",
@@ -78,6 +78,7 @@ const MUST_HAPPEN: [&str; 73] = [
     "writes refused",
     "writes unknown",
     "transactions done",
+    "transactions that only read",
     "transactions that did something else",
     "parts of transactions seen",
     "transactions sent again",

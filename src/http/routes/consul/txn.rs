@@ -14,6 +14,7 @@ use super::not_supported;
 use super::read::tell_contact;
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::data::large::{admit_trees, is_large};
+use crate::http::state::counters::count_as_read;
 use crate::http::turns::bulk_turn;
 use crate::replication::outcome::Reads;
 use crate::store::consul::{Op, OpError, Report, Verb};
@@ -67,6 +68,11 @@ pub(super) async fn transact(call: Call) -> Result<Response, Early> {
     let ops =
         fields.into_iter().filter_map(|fields| op_of(fields).transpose()).collect::<Result<Vec<_>, _>>()?;
     let only_reads = !ops.iter().any(|op| op.verb.writes());
+    let response = respond(&call, ops, only_reads).await;
+    if only_reads { Ok(count_as_read(response)) } else { response }
+}
+
+async fn respond(call: &Call, ops: Vec<Op>, only_reads: bool) -> Result<Response, Early> {
     let trees =
         Vec::from_iter(ops.iter().filter(|op| !only_reads && op.verb.is_of_tree()).map(|op| &*op.key));
     let _share = admit_trees(&call.api, &call.head.uri, &trees).await;

@@ -7,11 +7,10 @@
 use super::call::{Call, Early};
 use crate::http::codec::error::{ApiError, Code};
 use crate::http::routes::data::reserved;
-use crate::replication::intents::group_limits;
-use crate::replication::outcome::{Committed, Reads, Request, WriteFailure};
+use crate::replication::outcome::{Committed, Request, WriteFailure};
 use crate::security::Role as TokenRole;
-use crate::store::consul::{Op, OpError, Report, SessionId, Verb, plan};
-use crate::store::{Action, Draft, Intent, is_internal_name};
+use crate::store::consul::{Op, OpError, Report, SessionId, Verb};
+use crate::store::{Action, Intent, is_internal_name};
 
 impl Call {
     /// Checks that the caller may use this key, or all keys with this prefix.
@@ -40,41 +39,22 @@ impl Call {
                 self.api.caller().check_owner(id.number, "sessions")?;
             }
         }
-        let report = match self.read_only(&ops).await? {
-            Some(report) => report,
-            None => match self.submit(Intent::Consul(ops)).await? {
-                Committed { report: Some(report), .. } => *report,
-                Committed { written, .. }
-                    if written.transaction.as_ref().is_some_and(|outcome| outcome.succeeded) =>
-                {
-                    return Ok(None);
-                }
-                _ => {
-                    let message = "the leader's response was lost: nothing was stored, try again";
-                    return Err(ApiError::new(Code::Internal, message).into());
-                }
-            },
+        let report = match self.submit(Intent::Consul(ops)).await? {
+            Committed { report: Some(report), .. } => *report,
+            Committed { written, .. }
+                if written.transaction.as_ref().is_some_and(|outcome| outcome.succeeded) =>
+            {
+                return Ok(None);
+            }
+            _ => {
+                let message = "the leader's response was lost: nothing was stored, try again";
+                return Err(ApiError::new(Code::Internal, message).into());
+            }
         };
         if let Some((_, OpError::TooLarge(problem))) = report.errors.first() {
             return Err(ApiError::new(Code::TooLarge, format!("{problem}; nothing was stored")).into());
         }
         Ok(Some(report))
-    }
-
-    /// Operations that only read need no commit, unless another thread applies a write meanwhile.
-    async fn read_only(&self, ops: &[Op]) -> Result<Option<Report>, Early> {
-        if ops.iter().any(|op| op.verb.writes()) {
-            return Ok(None);
-        }
-        self.or_at_leader().await?;
-        let replication = &self.api.replication;
-        let read = async {
-            let store = self.api.own_store()?;
-            let draft = Draft::new(&store, store.highest_version());
-            let (_, report) = plan(ops, &draft, group_limits(&self.api.limits));
-            Ok::<_, ApiError>((store.highest_version() == draft.version()).then_some(report))
-        };
-        Ok(replication.list_with(Reads::All, replication.linearizable().into(), read).await?)
     }
 
     pub(super) async fn submit(&self, action: impl Into<Action>) -> Result<Committed, Early> {

@@ -38,7 +38,7 @@ use crate::mode::Durability;
 use crate::observe::Acknowledgement;
 use crate::reason::Reason;
 use crate::replication::Replication;
-use crate::replication::outcome::{Found, Guarantees, ReadOptions, Write, Written, millis};
+use crate::replication::outcome::{Found, Guarantees, ReadError, ReadOptions, Write, Written, millis};
 use crate::store::consul::named_holder;
 use crate::store::{Change, Expected, Key, RetryKey, Ttl, Value, Version, value_or_bytes};
 
@@ -360,7 +360,7 @@ struct ReadResponse<'a> {
 /// Read a key. Unless the query says otherwise, that is linearizable in raft mode, and this node's own copy in quorum mode.
 ///
 /// Without `quorum`, the response has the time that is left of a TTL, and the key's `lease`. A token that may not use that lease
-/// sees only `leased`.
+/// sees only `leased`. A 404 then has `store_version`.
 #[utoipa::path(get, path = "/read", tag = "store",
     params(("key" = String, Query, description = "The key"), ReadQuorum, MinAcks, MinVersion, Consistency, Base64),
     responses((status = 200, description = "The value", body = ReadResponse), ReadErrors))]
@@ -380,7 +380,15 @@ pub(crate) async fn read(State(api): State<Arc<Api>>, request: Request) -> Resul
 async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, ApiError> {
     check_read(api, key)?;
     let bytes_as = BytesAs::of(query)?;
-    let found = api.replication.read(key, parse_read_options(api, query)?).await?;
+    let guarantees = parse_read_options(api, query)?;
+    let found = api.replication.read(key, guarantees).await.map_err(|error| match error {
+        // With `quorum`, the delete may be one that only other nodes have.
+        ReadError::KeyNotFound if guarantees.options.quorum.is_none() => {
+            ApiError::from(error).with("store_version", api.replication.store_version())
+        }
+        error => error.into(),
+    })?;
+
     let lease = api.machine.lease_at(key, found.version);
     let expires_in_ms = time_left(api, key, &found);
     api.turns.admit(found.value.as_str().len()).await?;
@@ -402,8 +410,7 @@ async fn look_up(api: &Api, key: &str, query: &Query<'_>) -> Result<Response, Ap
 
 /// The milliseconds that a key has left, if it expires.
 pub(crate) fn time_left(api: &Api, key: &str, found: &Found) -> Option<u64> {
-    // Without a deadline, the version has expired or was replaced since it was read.
-    found.expires.then(|| api.machine.time_left(key).map_or(0, millis))
+    found.expires.then(|| millis(api.machine.time_left_at(key, found.version)))
 }
 
 /// The guarantees that a query asks for. In raft mode, one that names none is linearizable.

@@ -47,11 +47,8 @@ pub(crate) fn check_change(
 
 /// A transaction may compare, read and delete legacy keys, and so move them atomically.
 pub(crate) fn check_transaction(api: &Api, transaction: &Transaction) -> Result<(), ApiError> {
-    let (caller, mut operations) = (api.caller(), transaction.then.iter().chain(&transaction.otherwise));
-    // An idempotency record is stored even if nothing else is.
-    let stores = transaction.retry.is_some()
-        || operations.any(|operation| matches!(operation, TransactionOp::Change { .. }));
-    caller.check_role(if stores { Role::Write } else { Role::Read })?;
+    let caller = api.caller();
+    caller.check_role(if transaction.only_reads() { Role::Read } else { Role::Write })?;
     transaction.keys().try_for_each(|key| caller.check(Role::Read, key))?;
     // The comparisons hold only in the first branch.
     for (branch, holding) in

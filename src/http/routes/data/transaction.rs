@@ -19,11 +19,14 @@ use crate::http::codec::response::{
     BytesAs, DoneBy, Raw, RawBase64, Shown, SuccessStatus, mark_replayed, serialized,
 };
 use crate::http::extract::JsonBody;
+use crate::http::ids::with_history;
 use crate::http::openapi::errors::{CommitErrors, GrowthErrors, LeaderErrors, LeaseErrors};
 use crate::http::openapi::parameters::{Base64, IdempotencyKey, RetryAge, WithDurability, WriteQuorum};
+use crate::http::routes::stopping::send_to_leader;
+use crate::http::state::counters::count_as_read;
 use crate::http::turns::bulk_turn;
 use crate::mode::Durability;
-use crate::replication::outcome::{Request, Write, WriteFailure, Written};
+use crate::replication::outcome::{ReadError, Request, Write, WriteFailure, Written};
 use crate::store::consul::named_holder;
 use crate::store::{
     Action, Comparison, Expected, KeptKeys, LeaseId, RetryKey, Transaction, TransactionOp, TransactionResult,
@@ -39,12 +42,16 @@ use crate::store::{
 /// Changes get consecutive versions. A transaction that changes nothing is linearizable unless its `quorum` is below
 /// WRITE_QUORUM.
 ///
+/// One with no write or delete in either branch, and without an `idempotency-key`, is a read: it takes no log entry, and never
+/// gets 504. Any raft member serves it itself, whatever its `quorum`.
+///
 /// If a lease in either branch has ended, neither runs. A write with a lease takes two versions, and its key counts twice towards
 /// MAX_BODY_BYTES, as does that of a write with `keep_ttl`.
 #[utoipa::path(post, path = "/txn", operation_id = "transact", tag = "store", request_body = Transaction,
     params(WriteQuorum, IdempotencyKey, RetryAge, WithDurability, Base64),
     responses(
-        (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse),
+        (status = 200, description = "One of the branches was carried out, and is on the quorum", body = TransactionResponse,
+            headers(("quorate-history-id" = String, description = "If it only reads: the history of the versions in this response"))),
         CommitErrors, LeaderErrors, GrowthErrors, LeaseErrors,
         (status = 504, description = "`quorum_timeout`: all of it may be stored, or nothing"),
     ))]
@@ -87,7 +94,17 @@ pub(crate) async fn transact(
     }
     let (quorum, durability) = (query.quorum("quorum")?, query.durability()?);
     let action = stored.comparing_bytes(of_bytes).keeping_ttls(kept);
-    let written = transact_once(&api, Request { quorum, durability, ..Request::new(action) }).await?;
+    let only_reads = transaction.only_reads();
+    if only_reads && api.replication.is_quorum_follower() {
+        return Err(ReadError::NotLeader { leader: api.replication.leader_url() }.into());
+    }
+
+    let written = match transact_once(&api, Request { quorum, durability, ..Request::new(action) }).await {
+        Err(failure) if only_reads => {
+            return Ok(count_as_read(send_to_leader(&api, &head, body, failure).await));
+        }
+        written => written?,
+    };
     let Some(outcome) = &written.transaction else {
         return Err(ApiError::new(
             Code::Internal,
@@ -98,16 +115,22 @@ pub(crate) async fn transact(
     let results = leases.results(outcome);
     let results = results.map_err(|ended| ApiError::no_such_lease(ended).replayed(outcome.is_replayed))?;
     let branch = transaction.branch(outcome.succeeded).iter().zip(results);
+    // The history of a node that serves this stays the same while it runs.
+    let history_id = if only_reads { api.replication.history_id() } else { None };
     let response = TransactionResponse {
         status: SuccessStatus::Success,
         succeeded: outcome.succeeded,
         version: outcome.version,
+        history_id: history_id.as_deref(),
         results: branch.map(|(operation, result)| OpResult::new(operation, result, bytes_as)).collect(),
         acks: written.acks,
         quorum: written.quorum,
         done_by: DoneBy::new(&api.node_id, written.done_by.as_deref()),
     };
     let mut response = serialized(&response, body.len());
+    if only_reads {
+        return Ok(count_as_read(with_history(response, history_id.as_deref())));
+    }
     mark_replayed(&mut response, outcome.is_replayed);
     Ok(response)
 }
@@ -170,6 +193,9 @@ struct TransactionResponse<'a> {
     succeeded: bool,
     /// The last version that was given to a write; the store's, if nothing was written.
     version: u64,
+    /// If it only reads: the history that the versions belong to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<&'a str>,
     /// The result of each operation of the branch, in order.
     results: Vec<OpResult<'a>>,
     /// Followers that had it when this was answered.

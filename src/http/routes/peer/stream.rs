@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::body::{Bytes, to_bytes};
 use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, UPGRADE};
-use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -66,7 +66,7 @@ async fn serve(
         };
         // The mark is read after the message was handled, which may have made this node a member.
         timeout(KEEP_ALIVE, stream.send_reply(status.as_u16(), &api.replication.mark(), &body)).await??;
-        api.traffic.count(route, &Method::POST, status, received_at.elapsed());
+        api.traffic.count(route, None, status, received_at.elapsed());
         message = tokio::select! {
             biased;
             () = &mut stopping => return Ok(()),

@@ -102,6 +102,12 @@ impl Leader {
             .count()
     }
 
+    /// The number of followers with a disk that respond, whether that disk works or not.
+    pub(super) fn disks_reachable(&self, core: &Core) -> usize {
+        let reachable = self.members(core).iter().filter(|progress| progress.is_reachable());
+        reachable.filter(|progress| progress.is_complete() && progress.directory().is_some()).count()
+    }
+
     /// Rejects a `disk` request unless `quorum` followers with a disk are up.
     pub(crate) fn check_disks(
         &self,

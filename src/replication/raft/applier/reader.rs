@@ -42,9 +42,13 @@ impl Reader {
 
     /// Opens a view of the store at the last version applied.
     pub(crate) fn open_view(&self, prefix: &str, preserved_bytes_max: usize) -> Arc<PointInTimeView> {
-        // Taken between two groups, so that the store and its version belong together.
+        self.between_groups(|store, version| store.open_view(prefix, version, preserved_bytes_max))
+    }
+
+    /// Calls `read` with the store and its version, which belong together: nothing is applied meanwhile.
+    pub(crate) fn between_groups<T>(&self, read: impl FnOnce(&Arc<Store>, Version) -> T) -> T {
         let version = self.turn.lock();
-        self.store().open_view(prefix, *version, preserved_bytes_max)
+        read(&self.store(), *version)
     }
 
     /// The last entry that is certainly applied to the store.

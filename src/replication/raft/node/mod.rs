@@ -28,7 +28,7 @@ use super::membership::{
 use super::network::forwarded::ForwardedBatch;
 use super::network::message::{ReadIndexReply, ReadIndexRequest};
 use super::read::barrier::check_current;
-use super::read::{Proof, newest_of, peek};
+use super::read::{Proof, newest_of, peek, transaction};
 use super::types::settings::{Joining, Settings};
 use super::write::sampling::{peek_at, recorded_rows};
 use crate::config::MemoryConfig;
@@ -38,6 +38,7 @@ use crate::mode::Mode;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::backup::Viewed;
 use crate::replication::history::Applied;
+use crate::replication::intents::group_limits;
 use crate::replication::outcome::{
     Committed, Found, MemberError, MemberView, ReadError, ReadOptions, Reads, Request, WriteFailure,
 };
@@ -85,8 +86,12 @@ impl Raft {
         wait_for_founding(&self.0.cluster.peers)
     }
 
-    /// Carries out a change, here or at the leader.
+    /// Carries out a change, here or at the leader. A transaction that only reads is served here.
     pub async fn submit(&self, request: Request) -> Result<Committed, WriteFailure> {
+        if request.action.only_reads() {
+            return self.read_transaction(request).await;
+        }
+
         let MemberShared { cluster, writes, ages, .. } = &*self.0;
         let (is_idempotent, is_write) =
             (request.action.retry().is_some(), matches!(request.action, Action::Write(_)));
@@ -105,6 +110,19 @@ impl Raft {
             cluster.peers.set_current();
         }
         Ok(committed)
+    }
+
+    /// Serves a transaction that only reads as a linearizable read. No failure leaves its outcome unknown.
+    async fn read_transaction(&self, request: Request) -> Result<Committed, WriteFailure> {
+        let MemberShared { cluster, reader, .. } = &*self.0;
+        let limits = &cluster.settings.limits;
+        self.linearize(Proof::Majority, Instant::now() + limits.read_timeout).await?;
+
+        // There is no entry for more followers to acknowledge, so only the range of a `quorum` matters.
+        let acks = cluster.quorum(request.quorum.or(Some(0)))?.majority;
+        reader.between_groups(|store, version| {
+            transaction::decide(request.action, store, version, group_limits(limits), acks)
+        })
     }
 
     /// The wait for the writes that this member has acknowledged in that part of the store, if it has not applied them.
@@ -134,25 +152,18 @@ impl Raft {
             let message = "min_acks belongs to MODE=quorum; in raft mode ask with consistency=linearizable";
             return Err(ReadError::Invalid(message.into()));
         }
-        let peers = &shared.cluster.peers;
-        // A linearizable read waits for all that is committed, whatever this node had applied before.
-        let check = if options.is_linearizable { check_complete(peers) } else { self.check_serving() };
-        check.map_err(ReadError::Unavailable)?;
         let deadline = Instant::now() + shared.cluster.settings.limits.read_timeout;
-        let is_more_than_local =
-            options.is_linearizable || options.min_version.is_some() || options.quorum.is_some();
+        if options.is_linearizable {
+            self.linearize(proof, deadline).await.map_err(ReadError::Unavailable)?;
+        } else {
+            self.check_serving().map_err(ReadError::Unavailable)?;
+        }
+
         // A read that does not wait needs no place, so reads of this node's own copy continue at the limit.
-        let _place = match is_more_than_local {
+        let _place = match options.min_version.is_some() || options.quorum.is_some() {
             true => Some(shared.waiting_reads.enter().map_err(ReadError::Unavailable)?),
             false => None,
         };
-        if options.is_linearizable {
-            self.catch_up_on(proof, deadline).await.map_err(ReadError::Unavailable)?;
-            // This read has just done what `read::barrier` waits for, so plain reads need not wait any longer.
-            if !peers.is_current() {
-                peers.set_current();
-            }
-        }
         if let Some(min_version) = options.min_version {
             let is_applied = shared.reader.wait_until(|applied| applied.version >= min_version);
             if let Err(unavailable) = self.wait_for_log(is_applied, deadline).await {
@@ -171,6 +182,20 @@ impl Raft {
             Some(asked) => newest_of(&shared.cluster, &shared.reader, key, asked, deadline).await,
             None => Found::live(shared.reader.store().get(key)).ok_or(ReadError::KeyNotFound),
         }
+    }
+
+    /// Waits until a read of this node's store is linearizable, whatever it had applied before its start.
+    async fn linearize(&self, proof: Proof, deadline: Instant) -> Result<(), Unavailable> {
+        let peers = &self.0.cluster.peers;
+        check_complete(peers)?;
+        let _place = self.0.waiting_reads.enter()?;
+        self.catch_up_on(proof, deadline).await?;
+
+        // This read has just done what `read::barrier` waits for, so plain reads need not wait any longer.
+        if !peers.is_current() {
+            peers.set_current();
+        }
+        Ok(())
     }
 
     /// Waits until this node has applied everything that was committed when its leader was asked.
@@ -248,6 +273,11 @@ impl Raft {
     /// The version of the last write applied here.
     pub fn version(&self) -> Version {
         self.0.reader.applied().version
+    }
+
+    /// See [`Replication::store_version`](crate::replication::Replication::store_version).
+    pub(crate) fn store_version(&self) -> Version {
+        self.0.reader.between_groups(|_, version| version)
     }
 
     /// Checks that this node belongs to a cluster and knows its leader.

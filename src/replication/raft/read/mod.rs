@@ -8,12 +8,13 @@
 //! *The newest of R members* ([`newest_of`]), which may all be behind what is committed.
 //!
 //! `barrier` holds plain reads back after a restart, and `own_writes` after a forwarded write. `contact` checks that watches still get
-//! every committed change.
+//! every committed change. `transaction` reads several keys at one version.
 
 pub(crate) mod barrier;
 pub(crate) mod contact;
 mod index;
 pub(crate) mod own_writes;
+pub(crate) mod transaction;
 
 use std::sync::Arc;
 use std::time::Duration;

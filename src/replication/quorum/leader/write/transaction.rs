@@ -160,7 +160,10 @@ impl Leader {
 
         let count = bookkeeping.len() + entries.len();
         if count == 0 {
-            self.check_disks(core, quorum, options.durability).map_err(WriteFailure::Refused)?;
+            // A follower whose disk is full or hangs takes no entries, but still confirms a read.
+            if !transaction.only_reads() || self.disks_reachable(core) < quorum {
+                self.check_disks(core, quorum, options.durability).map_err(WriteFailure::Refused)?;
+            }
             let round = self.ask_confirmation(core);
             let kind = CarriedOutKind::ReadOnly { depends_on, round };
             return Ok(CarriedOut { outcome, quorum, kind });
