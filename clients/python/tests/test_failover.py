@@ -1,5 +1,7 @@
 """Finding a node, retrying once only, and never going back in time."""
 
+import logging
+import threading
 import time
 from contextlib import contextmanager
 from urllib.parse import parse_qs, urlsplit
@@ -12,10 +14,12 @@ from quorate import OutcomeUnknown, Rejected, Unavailable
 RESPONSE_LOST, DOWN = (True, None), (False, 502)
 
 
-def test_a_write_finds_the_leader_past_a_dead_node_and_a_follower(connect, cluster, key):
+def test_a_write_finds_the_leader_past_a_dead_node_and_a_follower(connect, cluster, key, caplog):
+    caplog.set_level(logging.INFO, "quorate")
     store = connect([f"127.0.0.1:{free_port()}", cluster.followers()[0].url])
     store.put(key, 1)
     assert cluster.data(key) == {key: 1}
+    assert [record for record in caplog.records if record.name.startswith("quorate")] == []
 
 
 @pytest.mark.parametrize("status", [None, 200, 503])
@@ -148,6 +152,26 @@ def test_without_a_leader_only_local_reads_succeed(connect, mode, tmp_path):
         with pytest.raises(Unavailable):
             store.get("key", timeout=0.5)
         assert local.get("key").value == store.list(consistency="stale")[0].value == 1
+
+
+@pytest.mark.parametrize("mode", ["quorum", "raft"])
+def test_a_survivor_s_response_is_the_cause_although_the_deadline_cuts_off_the_next(connect, mode, tmp_path):
+    with Cluster(mode, tmp_path, size=2, READ_TIMEOUT="200ms") as cluster:
+        leader, survivor = cluster.leader(), cluster.followers()[0]
+        leader.kill()
+        is_over = threading.Event()
+        with Gateway(survivor.url) as gateway:
+            gateway.rewrite = lambda path: path if len(gateway.requests) == 1 else is_over.wait(PATIENCE) and path
+            with pytest.raises(Unavailable, match='consistency="stale"') as raised:
+                connect([leader.url, gateway.url]).get("key", timeout=3)
+            is_over.set()
+
+        assert len(gateway.requests) > 1 and raised.value.status in (421, 503)
+        assert "no response in time" not in str(raised.value)
+
+        # Without any response, a stale read would fail too.
+        with pytest.raises(Unavailable, match="no node could serve the request$"):
+            connect([leader.url]).get("key", timeout=0.2)
 
 
 def test_an_error_begins_with_its_cause_and_merges_equal_responses(connect, tmp_path):

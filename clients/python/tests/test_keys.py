@@ -1,6 +1,7 @@
 """Reads, writes, transactions and leases on a healthy cluster."""
 
 from datetime import timedelta
+from enum import Enum
 
 import pytest
 from cluster import PATIENCE, Cluster, Gateway, http, one_mode, until
@@ -24,6 +25,25 @@ def test_keys_and_values_read_back_as_they_were_written(store, key):
     listed = store.watch(prefix=key, initial=True).poll()
     assert [Entry(event.key, event.value, event.version) for event in listed] == written
     assert store.get(key) is None
+
+
+@one_mode
+def test_an_enum_member_means_its_value_in_every_argument(store, cluster, key):
+    texts = {"PREFIX": key, "A": key + "a", "B": key + "b", "ALL": "all", "DISK": "disk", "STALE": "stale"}
+    Text = Enum("Text", texts | {"LEASE": store.grant(600), "ONCE": key + "once"}, type=str)
+    with store.watch(prefix=Text.PREFIX) as of_all, store.watch(Text.A) as of_one:
+        version = store.put(Text.A, 1, quorum=Text.ALL, durability=Text.DISK, lease=Text.LEASE)
+        assert next(of_all).version == next(of_one).version == version
+
+    Number = Enum("Number", {"VERSION": version, "LIMIT": 1}, type=int)
+    version = store.put(Text.A, 2, if_version=Number.VERSION)
+    assert store.get(Text.A) == store.txn(then=[Get(Text.A)]).reads[Text.A] == Entry(key + "a", 2, version)
+    assert store.history(Text.A).changes[0].version == version
+
+    counted = store.increment(Text.B, idempotency_key=Text.ONCE)
+    assert store.increment(key + "b", idempotency_key=key + "once") == counted
+    assert store.list(Text.PREFIX, after=Text.A, limit=Number.LIMIT, consistency=Text.STALE) == [counted]
+    assert store.delete(Text.B) and store.delete_prefix(Text.PREFIX) == 1
 
 
 def test_bytes_stay_bytes_and_lookalikes_stay_json(store, cluster, key):

@@ -86,7 +86,7 @@ def test_a_lock_that_another_one_has_taken_is_lost_and_left_alone(store, key):
 @one_mode
 def test_the_end_of_a_block_reports_a_loss_that_the_block_has_not_seen(store, key, caplog):
     lock = store.elect(key, "first", ttl=2)
-    with pytest.raises(LockLost, match=f"the lock {key} was lost before its block ended: thief has it"), lock:
+    with pytest.raises(LockLost, match=f"the lock {key} was lost before it was released: thief has it"), lock:
         store.put(key, {"holder": "thief", "id": "1"})
         until(lambda: "is lost" in caplog.text)
     assert lock.lost.is_set() and store.leader(key).value == "thief"
@@ -108,16 +108,58 @@ def test_the_end_of_a_block_reports_a_loss_that_the_block_has_not_seen(store, ke
 
 
 @one_mode
-def test_only_the_block_of_a_lock_raises_for_a_loss(store, key):
-    lock = store.lock(key, ttl=600)
+def test_a_release_reports_once_a_loss_that_nobody_has_seen(store, key):
+    lock = store.lock(key, ttl=2)
     lock.acquire()
     store.delete(key)
+    with pytest.raises(LockLost, match="was deleted"):
+        lock.release()
     lock.release()
-    assert lock.lost.is_set()
 
+    lock.acquire()
+    store.delete(key)
+    assert lock.lost.wait(PATIENCE)
+    lock.release()
+
+    with pytest.raises(LockLost), lock:
+        store.delete(key)
+    lock.release()
+
+
+@one_mode
+def test_a_release_hides_no_exception(cluster, key):
+    with Client(cluster.urls, timeout=PATIENCE) as store, pytest.raises(ZeroDivisionError):
+        lock = store.lock(key, ttl=600)
+        lock.acquire()
+        try:
+            store.delete(key)
+            raise ZeroDivisionError
+        finally:
+            lock.release()
+
+    async def main():
+        async with AsyncClient(cluster.urls, timeout=PATIENCE) as store:
+            lock = store.lock(key, ttl=600)
+            await lock.acquire()
+            try:
+                await store.delete(key)
+                raise ZeroDivisionError
+            finally:
+                await lock.release()
+
+    with pytest.raises(ZeroDivisionError):
+        asyncio.run(main())
+
+
+@one_mode
+def test_a_lease_raises_nothing_for_a_loss(store):
     with store.lease(600) as lease:
         store.revoke(lease)
     assert lease.lost.is_set()
+
+    lease.acquire()
+    store.revoke(lease)
+    lease.release()
 
 
 @one_mode

@@ -21,14 +21,21 @@ def forgetful(request, tmp_path_factory):
         yield cluster
 
 
+def evict(url, key):
+    """Others change the key and push out every record."""
+    for count in range(3 * RECORDS_MAX):
+        headers = {"idempotency-key": f"{key}{count}"}
+        http.post(f"{url}/write", json={"key": key, "value": 0}, headers=headers).raise_for_status()
+
+
 def evict_before(nth, gateway, key):
-    """Before the gateway forwards its `nth` request, others change the key and push out every record."""
+    """Evicts at the gateway's `nth` request, and drops those of that time: an age allows for only a short transit."""
 
     def rewrite(path):
         if len(gateway.requests) == nth:
-            for count in range(3 * RECORDS_MAX):
-                headers = {"idempotency-key": f"{key}{count}"}
-                http.post(f"{gateway.target}/write", json={"key": key, "value": 0}, headers=headers).raise_for_status()
+            gateway.always = (False, None)
+            evict(gateway.target, key)
+            gateway.script, gateway.always = [gateway.always], None
         return path
 
     gateway.rewrite = rewrite
@@ -49,6 +56,46 @@ def test_a_retry_whose_record_is_evicted_is_not_applied_again(connect, forgetful
         with pytest.raises(OutcomeUnknown):
             change(connect([gateway.url], timeout=3), key)
     assert len(gateway.requests) > 2 and forgetful.data(key) == {key: 0}
+
+
+def test_the_repeat_of_an_unknown_outcome_is_not_applied_again_after_an_eviction(connect, forgetful, key):
+    with Gateway(forgetful.leader().url, RESPONSE_LOST) as gateway:
+        gateway.always = (False, 413)
+        with pytest.raises(OutcomeUnknown) as first:
+            connect([gateway.url]).increment(key)
+        repeat = {"idempotency_key": first.value.idempotency_key}
+
+        gateway.always = None
+        assert connect([gateway.url]).increment(key, **repeat).value == 1
+
+        evict(gateway.target, key)
+        with pytest.raises(OutcomeUnknown):
+            connect([gateway.url], timeout=2).increment(key, **repeat)
+    assert forgetful.data(key) == {key: 0}
+
+
+@one_mode
+def test_only_a_generated_key_that_is_handed_back_has_an_age_at_once(connect, cluster, key):
+    with Gateway(cluster.leader().url) as gateway:
+        store, began_ms = connect([gateway.url]), time.time_ns() // 1_000_000
+        store.put(key, 1)
+        store.put(key, 1, idempotency_key=key)
+        with store.lock(key + "lock", ttl=600):
+            assert set(ages(gateway)) == {None}
+
+        generated = gateway.headers[0]["idempotency-key"]
+        marker, made_ms, random = generated.split(":")
+        assert (marker, len(random)) == ("qgen", 32) and began_ms <= int(made_ms) <= time.time() * 1000
+
+        least_ms = time.time_ns() // 1_000_000 - int(made_ms)
+        store.put(key, 1, idempotency_key=generated)
+        assert least_ms <= ages(gateway)[-1] <= time.time() * 1000 - began_ms
+
+        # The clock was set back by an hour, so the call's own age is the larger one.
+        gateway.script.append(RESPONSE_LOST)
+        store.put(key, 1, idempotency_key=f"qgen:{began_ms + 3_600_000}:{key}")
+        first, retry = ages(gateway)[-2:]
+        assert first == 0 < retry
 
 
 def test_a_lock_is_acquired_although_the_record_of_its_write_is_evicted(connect, forgetful, key):

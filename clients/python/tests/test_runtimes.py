@@ -49,6 +49,16 @@ def test_a_client_may_be_closed_while_another_event_loop_watches_its_connection(
     until(lambda: sockets() <= before)
 
 
+def test_the_connections_of_an_idle_event_loop_serve_another(cluster, key):
+    async def put_at_once():
+        return set(await asyncio.gather(*(store.put(key, nth) for nth in range(8))))
+
+    store = AsyncClient(f"localhost:{cluster.leader().port}", timeout=PATIENCE)
+    with asyncio.Runner() as first, asyncio.Runner() as second:
+        assert [len(runner.run(put_at_once())) for runner in (first, second, first)] == [8, 8, 8]
+        second.run(store.close())
+
+
 def test_finalizers_use_the_client_while_python_exits(cluster, key):
     run_program("exiting.py", cluster, key)
     assert cluster.data(key) == {key + "del": 1, key + "generator": 1}

@@ -94,6 +94,20 @@ def test_a_token_file_is_read_again(connect, secured, identity, secrets, tmp_pat
     assert store.put("other/z", 1)
 
 
+def test_a_401_names_the_client_s_own_way_to_give_a_token(connect, secured, identity):
+    with pytest.raises(Rejected, match="QUORATE_TOKEN") as missing:
+        connect(secured.urls, **identity | {"token_file": None}).get("app/z")
+    assert "authorization" not in str(missing.value)
+
+
+@pytest.mark.parametrize("token", [None, "of-another-cluster"])
+def test_so_does_that_of_a_node_with_only_a_cluster_token(connect, tmp_path, token):
+    with Cluster("raft", tmp_path, size=1, CLUSTER_TOKEN="between-the-nodes-only") as cluster:
+        with pytest.raises(Rejected, match="QUORATE_TOKEN") as raised:
+            connect(cluster.urls, token=token).put("key", 1)
+    assert raised.value.status == 401 and "authorization" not in str(raised.value)
+
+
 def test_comments_in_a_token_file_are_skipped(connect, secured, identity, secrets, tmp_path):
     file = tmp_path / "token"
     file.write_text(f"#production\n\n  # of the app\n{(secrets / 'app.token').read_text()}")

@@ -191,8 +191,8 @@ class _Held(BaseHeld[H]):
     async def release(self) -> None:
         """What `async with` does last. It goes on if it is cancelled. If no node responds, it is left to expire."""
         if self._worker and not self._hold.is_inherited():
-            self._note_release(asyncio.current_task())
-            await _outlast(self._end(self._worker))
+            with self._releasing(asyncio.current_task()):
+                await _outlast(self._end(self._worker))
 
     async def _acquire(self, hold: H) -> None:
         try:

@@ -2,6 +2,7 @@
 
 import inspect
 import os
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import takewhile
@@ -83,6 +84,20 @@ class BaseClient:
         return f"{type(self).__name__}({list(self.urls)})"
 
 
+@contextmanager
+def _reporting_loss(holds: list[H], has_raised: bool) -> Iterator[None]:
+    """Surrounds a release, and then reports a loss that has not been seen. No later or inner release reports it."""
+    # Before the release: a watchdog that hears of a loss only from it is too late to stop the work.
+    unaware = [hold for hold in holds if not hold.is_loss_seen]
+    for hold in unaware:
+        hold.is_loss_seen = True
+    yield
+
+    if not has_raised:
+        for hold in unaware:
+            hold.report_loss()
+
+
 class BaseHeld(Generic[H]):
     """A lock or a lease, which has one acquisition at a time in each process. Further ones wait in order."""
 
@@ -104,7 +119,7 @@ class BaseHeld(Generic[H]):
         hold.check()
         if not is_set():
             return False
-        hold.is_loss_seen = hold.is_lost
+        hold.is_loss_seen |= hold.is_lost
         return True
 
     def _join(self, hold: H, caller: object) -> bool:
@@ -121,13 +136,19 @@ class BaseHeld(Generic[H]):
     def _begin(self, hold: H, on_lost: Callable[[], None]) -> None:
         self._hold.on_lost, hold.on_lost, self._hold = lambda: None, on_lost, hold
 
-    def _note_release(self, caller: object) -> None:
-        """A caller that releases what a block has lost, such as a watchdog, acquires next for that block."""
-        present = self._hold
+    @contextmanager
+    def _releasing(self, caller: object) -> Iterator[None]:
+        """Surrounds `release`, and then reports a loss that the caller has not seen, unless a block will."""
+        present, blocks = self._hold, self._blocks.get().copy()
         holder = self._line.get().get(present)
-        for block in self._blocks.get().copy():
+
+        # A caller that releases what a block has lost, such as a watchdog, acquires next for that block.
+        for block in blocks:
             if not present.stop.is_set and (block is present or block.released_by is holder):
                 block.released_by = caller
+
+        with _reporting_loss([] if blocks else [present], has_raised=sys.exception() is not None):
+            yield
 
     @contextmanager
     def _ending_block(self, present: H, caller: object, has_raised: bool) -> Iterator[bool]:
@@ -145,13 +166,8 @@ class BaseHeld(Generic[H]):
         is_for_block = holder is caller or is_retaken or self._acts_for(holder, own, opener)
         has_present = own is present or (present not in begun and is_for_block)
 
-        # Before the release: a watchdog that hears of a loss only from it is too late to stop the block.
-        unaware = [hold for hold in ([own, present] if has_present else [own]) if not hold.is_loss_seen]
-        yield has_present
-
-        if not has_raised:
-            for hold in unaware:
-                hold.report_loss()
+        with _reporting_loss([own, present] if has_present else [own], has_raised):
+            yield has_present
 
     def _acts_for(self, holder: object, block: H, opener: object) -> bool:
         """Whether `holder` was a task that has acquired for this block, as under `asyncio.wait_for`."""

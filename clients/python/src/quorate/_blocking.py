@@ -193,8 +193,8 @@ class _Held(BaseHeld[H]):
 
     def release(self) -> None:
         """What `with` does last. If no node responds, it is left to expire. In a forked child it does nothing."""
-        self._note_release(threading.current_thread())
-        self._release(self._hold, self._keeper)
+        with self._releasing(threading.current_thread()):
+            self._release(self._hold, self._keeper)
 
     def _acquire(self, hold: H) -> None:
         try:
@@ -248,7 +248,7 @@ class Lock(_Held[lock.LockHold], BaseLock):
     another holder may begin after the last third. It stays set after the block.
 
     The end of the block raises `LockLost` then, unless the block has raised, or has seen the loss through `lost` or
-    `owned`. `release` raises nothing for it.
+    `owned`. Outside any block, `release` does the same, once, and not while an exception is in flight.
 
     If somebody deletes the key, another holder may begin at once. This one notices at its next renewal: within
     a third of `ttl`, or two thirds if no node responds.

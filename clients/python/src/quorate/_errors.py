@@ -39,18 +39,20 @@ class LockHeld(Rejected):
 
 
 class LockLost(QuorateError):
-    """The lock was lost before its `with` block ended, so another holder may have run meanwhile.
+    """The lock was lost before its `with` block ended or it was released, so another holder may have run meanwhile.
 
-    What the block has stored stays stored.
+    What the holder has stored stays stored.
     """
 
 
 class OutcomeUnknown(QuorateError):
     """The change may have been made, or may still be made.
 
-    The same call with this `idempotency_key` finds out, and applies the change at most once, for as long as the
-    cluster remembers the key (`IDEMPOTENCY_TTL`, `IDEMPOTENCY_MAX`). Later, after `update`, or if it is `None`, read
-    the key instead.
+    The same call with this `idempotency_key` finds out, and applies the change at most once. Once the cluster may have
+    forgotten it (`IDEMPOTENCY_TTL`, `IDEMPOTENCY_MAX`), that call applies nothing, and raises this error again. Then,
+    after `update`, or if it is `None`, read the key instead.
+
+    That guard rests on the time in a generated idempotency key. With one of your own, a late repeat is applied again.
 
     The message quotes the nodes' responses. Where one says that nothing was stored, it means only that attempt.
     """

@@ -24,6 +24,11 @@ else:
         return time.monotonic()
 
 
+def unix_ms() -> int:
+    """The wall time, for what must mean the same in another process."""
+    return time.time_ns() // 1_000_000
+
+
 def pauses(first: float = 0.02, longest: float = 0.25) -> Iterator[float]:
     """Exponential backoff with jitter."""
     while True:

@@ -90,6 +90,15 @@ def encode_object(**fields: str | int | bytes | None) -> bytes:
     return b"".join([*parts, b"}"]) if parts else b"{}"
 
 
+def argument_text(name: str, value: object) -> str:
+    """An argument's text, as a body would have it. `str` and f-strings give an enum member's name instead."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return _to_json(value)
+    raise TypeError(f"{name} cannot be of type {type(value).__name__}")
+
+
 def encode_query(query: dict[str, Any]) -> str:
     """The parameters that are not `None`, each after an ampersand."""
     text = ""
@@ -98,10 +107,8 @@ def encode_query(query: dict[str, Any]) -> str:
             continue
         if type(value) is int:
             text += f"&{name}={value}"
-        elif isinstance(value, (str, int)):
-            text += f"&{name}={_RESERVED.sub(_escape, str(value))}"
         else:
-            raise TypeError(f"{name} cannot be of type {type(value).__name__}")
+            text += f"&{name}={_RESERVED.sub(_escape, argument_text(name, value))}"
     return text
 
 

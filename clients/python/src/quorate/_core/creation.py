@@ -9,9 +9,9 @@ key, and a second lease has no keys.
 """
 
 import math
-import os
 
 from .clock import now
+from .idempotency import generate_key
 from .request import Json, Request
 from .session import Session
 from .steps import Steps
@@ -30,7 +30,7 @@ class Creation:
     def send(self, request: Request, deadline: float) -> Steps[Json]:
         """While an earlier request is open, it repeats that one instead."""
         if not self.is_open():
-            request.is_change, request.idempotency_key = True, os.urandom(16).hex()
+            request.is_change, request.idempotency_key = True, generate_key()
             self._request, self.sent_at = request, now()
         return (yield from self.settle(deadline))
 

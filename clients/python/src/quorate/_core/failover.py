@@ -22,8 +22,8 @@ from dataclasses import dataclass
 
 from .._errors import Conflict, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from .._token import Token
-from .causes import summary
-from .clock import now, pauses
+from .causes import quoted, summary
+from .clock import now, pauses, unix_ms
 from .hedges import Hedges
 from .nodes import Node, Nodes
 from .request import Json, Request
@@ -84,6 +84,8 @@ class Call:
         self._queue: list[Node] = []
         self._in_flight: dict[Node, _Attempt] = {}
         self._misses: dict[Node, _Miss] = {}
+        # The last miss of each node that was a response. The deadline cuts off the attempt after it.
+        self._responses: dict[Node, _Miss] = {}
         # It stands, unless an attempt that is still in flight may be applied.
         self._rejection: Rejected | None = None
         # The first miss that has left the change in doubt. A later one of the same node would hide it.
@@ -178,10 +180,16 @@ class Call:
         self._in_flight[node] = _Attempt(node, exchange, token, began_at, due_at)
 
     def _retry_age_ms(self, node: Node) -> int | None:
-        """For the attempt at `node`: the age of the first other one that may be stored, be it still in flight."""
+        """For the attempt at `node`: the age of the first other one that may be stored, be it still in flight.
+
+        An earlier call may have made that one. The wall clock may have been set back since, so the larger age counts.
+        """
         others = [attempt.began_at for attempt in self._in_flight.values() if attempt.node != node]
         since = min([self._request.in_doubt_since, *others])
-        return None if since == math.inf else math.ceil((now() - since) * 1000)
+        own_ms = None if since == math.inf else math.ceil((now() - since) * 1000)
+
+        made_ms = self._request.key_made_unix_ms
+        return own_ms if made_ms is None else max(unix_ms() - made_ms, own_ms or 0)
 
     def _wait(self, until: float) -> Steps[Json | None]:
         attempts = list(self._in_flight.values())
@@ -206,6 +214,8 @@ class Call:
             if not isinstance(outcome, _Miss):
                 return outcome
             self._misses[node] = outcome
+            if outcome.error.status:
+                self._responses[node] = outcome
             # The given URLs come first: one that a node names may lead nowhere from here.
             for leader in outcome.leaders:
                 self._queue.insert(0 if leader in self._nodes.order else len(self._queue), leader)
@@ -269,7 +279,7 @@ class Call:
             return body
 
         code = body.get("error", "")
-        message = f"{code}: {body.get('message')}"
+        message = quoted(code, body.get("message"))
         if status == 412:
             raise Conflict(message, version=body.get("version", 0))
         error = Rejected(message, code=code, status=status)
@@ -302,12 +312,14 @@ class Call:
         if self._may_start() and not (is_lasting or request.is_one_round):
             return None
 
-        errors = [(node.url, miss.error) for node, miss in self._misses.items()]
-        causes = summary(errors, first=self._doubt)
+        errors = [(node.url, miss.error) for node, miss in (self._misses | self._responses).items()]
+        causes = summary([self._doubt, *errors] if self._doubt else errors)
         if request.may_be_applied:
             message = f"{causes}; the change may have been made, or may still be made"
             return OutcomeUnknown(message, idempotency_key=request.idempotency_key)
 
         telling = max((error for _, error in errors), key=lambda each: (each.status not in (0, 421), each.status != 0))
         message = f"{causes}; {'nothing was stored' if request.is_change else 'no node could serve the request'}"
+        if telling.status and telling.code and not is_lasting:
+            message += request.advice
         return (Rejected if is_lasting else Unavailable)(message, code=telling.code, status=telling.status)

@@ -37,7 +37,7 @@ class Hold(ABC):
         self.trusted_until = math.inf
         self.is_lost = False
         self.loss_reason = ""
-        # Its user has learnt of the loss, from `lost` or `owned`.
+        # Its user has learnt of the loss, from `lost` or `owned`, or a release has had its chance to report it.
         self.is_loss_seen = False
         # Why the last renewal has failed.
         self.problem = ""
@@ -105,7 +105,7 @@ class Hold(ABC):
 
     @abstractmethod
     def report_loss(self) -> None:
-        """Runs after the release at the end of a block that has neither raised nor seen a loss."""
+        """Runs after the release by a caller that has neither raised nor seen a loss."""
 
     @abstractmethod
     def _take(self) -> Steps[None]: ...

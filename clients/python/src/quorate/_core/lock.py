@@ -17,7 +17,7 @@ from .._errors import LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected
 from .._types import Comparison, Delete, Duration, Get, HasValue, HasVersion, Leader, Operation, Put, TxnResult
 from . import txn
 from .clock import now
-from .codec import seconds
+from .codec import argument_text, seconds
 from .election import holder_in, holder_of_lock
 from .hold import RETRY_PAUSE_S, Hold, log
 from .request import Request
@@ -37,11 +37,12 @@ class LockHold(Hold):
         super().__init__(session, ttl)
         if not isinstance(holder, str | None):
             raise TypeError(f"a holder or leader is named by a str, not {type(holder).__name__}")
-        self.name = name
+        self.name = name = argument_text("name", name)
         self._wait = math.inf if wait is None else seconds(wait, "wait")
         # Even a single try fails over for this long, like any call.
         self._timeout = session.timeout
-        self._own = Leader(f"{socket.gethostname()}:{os.getpid()}" if holder is None else holder, os.urandom(8).hex())
+        holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else argument_text("holder", holder)
+        self._own = Leader(holder, os.urandom(8).hex())
         self._ticket = Ticket(session, name, self._own.id, self._own.value, self.ttl, self.patience)
         self._token: int | None = None
         self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
@@ -86,7 +87,7 @@ class LockHold(Hold):
     def report_loss(self) -> None:
         # In a forked child, the block's end does nothing: the parent has the lock.
         if self.is_lost and not self.is_inherited():
-            raise LockLost(f"the {self} was lost before its block ended: {self.loss_reason}")
+            raise LockLost(f"the {self} was lost before it was released: {self.loss_reason}")
 
     def _take(self) -> Steps[None]:
         end, deadline = now() + self._wait, now() + self._timeout

@@ -9,7 +9,7 @@ from typing import Any
 
 from .._token import Token
 from .clock import now
-from .codec import NOT_JSON, encode_query, parse_json
+from .codec import NOT_JSON, argument_text, encode_query, parse_json
 from .nodes import Node
 from .steps import Reply, Send
 
@@ -33,6 +33,8 @@ class Request:
     idempotency_key: str | None = None
     # A retry tells its age, so that a node that may have forgotten the key does not apply it again.
     sends_age: bool = False
+    # When an earlier call has generated the idempotency key. Its attempts may have been stored since then.
+    key_made_unix_ms: int | None = None
     is_repeatable: bool = True
     # A node responds from its own copy, so the next one may show an older state.
     is_local: bool = False
@@ -53,6 +55,8 @@ class Request:
     is_urgent: bool = False
     # The start of the first attempt that has ended without a response that rules it out.
     in_doubt_since: float = math.inf
+    # What the caller can do if nodes respond, but none can serve it.
+    advice: str = ""
     # The caller's own.
     headers: dict[str, str] = field(default_factory=dict, repr=False)
 
@@ -103,7 +107,7 @@ class Request:
     def is_subject_of(self, success: Json) -> bool:
         results = success.get("results")
         first = results[0] if results else success
-        return self.key is None or first.get("key") == str(self.key)
+        return self.key is None or first.get("key") == argument_text("key", self.key)
 
 
 def _parse_listing(reply: Reply) -> Json | None:

@@ -5,7 +5,6 @@ remembers the highest version that it has seen, so that no node shows it an olde
 """
 
 import logging
-import os
 import threading
 from contextlib import suppress
 from typing import get_args
@@ -15,10 +14,11 @@ from .._headers import ExtraHeaders
 from .._settings import Settings
 from .._types import Consistency, Duration
 from .clock import now
-from .codec import seconds
+from .codec import argument_text, seconds
 from .failover import Call
 from .fork import PerProcess
 from .hedges import Hedges
+from .idempotency import generate_key, made_unix_ms
 from .nodes import Nodes
 from .request import Json, Request
 from .steps import Steps
@@ -28,6 +28,8 @@ log = logging.getLogger("quorate")
 
 # A local read needs no leader, so it spends at most this time at once on asking one for the version.
 _CHECK_S = 1
+
+_STALE_ADVICE = """; a read with consistency="stale" needs no leader, and returns a node's own copy"""
 
 _CONSISTENCIES = get_args(Consistency)
 
@@ -111,6 +113,8 @@ class Session:
     def read(self, request: Request, consistency: Consistency, deadline: float) -> Steps[Json]:
         request.is_local = consistency != "latest"
         request.query["consistency"] = "local" if request.is_local else "linearizable"
+        if consistency != "stale":
+            request.advice = _STALE_ADVICE
         if consistency != "session":
             return (yield from self.send(request, deadline))
 
@@ -146,11 +150,14 @@ class Session:
         return body
 
     def change(self, request: Request, idempotency_key: str | None, deadline: float) -> Steps[Json]:
-        key = os.urandom(16).hex() if idempotency_key is None else idempotency_key
+        key = generate_key() if idempotency_key is None else argument_text("idempotency_key", idempotency_key)
         if not (key.strip() and key.isascii() and key.isprintable()):
             raise ValueError("an idempotency key is 1 to 128 printable ASCII characters")
         request.is_change, request.idempotency_key = True, key
         request.sends_age = True
+        if idempotency_key is not None:
+            request.key_made_unix_ms = made_unix_ms(key)
+
         try:
             return (yield from self.send(request, deadline))
         except Rejected as error:
