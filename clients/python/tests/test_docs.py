@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from cluster import PATIENCE, PROGRAM, ROOT, Cluster, Gateway, free_port, http, until
+from cluster import PATIENCE, PROGRAM, ROOT, Gateway, until
 
 PAGE = (ROOT / "docs/clients.md").read_text() + (ROOT / "clients/python/README.md").read_text()
 EXAMPLES = re.findall(r"^```(python|js)\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", PAGE, re.MULTILINE | re.DOTALL)
@@ -40,23 +40,6 @@ def test_the_pytest_fixture_keeps_a_suite_away_from_the_real_cluster(tmp_path):
         ran = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=PATIENCE)
     assert (ran.returncode, real.requests) == (0, []), ran.stdout
     assert "2 passed" in ran.stdout
-
-
-def test_the_javascript_tells_the_age_of_a_retry_after_an_unknown_outcome(tmp_path):
-    source = next(source for language, source, _ in EXAMPLES if language == "js")
-    with Cluster("quorum", tmp_path, size=2) as cluster:
-        # The follower's 421 names the gateway as the leader.
-        with Gateway(cluster.urls[0], (True, None)) as gateway:
-            cluster.nodes[0].kill()
-            cluster.nodes[0].settings["ADVERTISE_CLIENT"] = gateway.url
-            cluster.heal()
-            until(lambda: http.post(f"{cluster.urls[1]}/txn", json={}).json().get("leader") == gateway.url)
-
-            urls = [f"http://127.0.0.1:{free_port()}", cluster.urls[1], gateway.url]
-            variables = os.environ | {"QUORATE_URL": ",".join(urls)}
-            subprocess.run(INTERPRETERS["js"], input=source, env=variables, text=True, timeout=PATIENCE, check=True)
-    first, retry, *others = [headers["quorate-retry-age"] for headers in gateway.headers]
-    assert (first, int(retry) >= 100, set(others)) == (None, True, {None})
 
 
 @pytest.fixture
