@@ -16,7 +16,7 @@ import quorate
 class Blocking:
     """An object of the asyncio client behind the interface of the synchronous one, so that a test is written once."""
 
-    _WRAPPED = (quorate.AsyncLock, quorate.AsyncLease, quorate.AsyncWatch)
+    _WRAPPED = (quorate.AsyncLock, quorate.AsyncLease, quorate.AsyncMirror, quorate.AsyncWatch)
 
     def __init__(self, loop, target):
         self._loop, self._target = loop, target

@@ -9,7 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from cluster import PATIENCE, Cluster, Gateway, free_port, http, one_mode, until
 
-from quorate import OutcomeUnknown, Rejected, Unavailable
+from quorate import Exists, Get, OutcomeUnknown, Rejected, Unavailable
 
 RESPONSE_LOST, DOWN = (True, None), (False, 502)
 
@@ -60,6 +60,19 @@ def test_a_node_s_rejection_does_not_cover_an_earlier_attempt(connect, cluster, 
         store = connect([gateway.url, cluster.leader().url], timeout=1)
         with pytest.raises(OutcomeUnknown, match="may have been made"):
             store.put(key, 1, quorum=99)
+
+
+@pytest.mark.parametrize(
+    "read",
+    [lambda store: store.get_many(["a", "b"]), lambda store: store.txn(when=[Exists("a")], otherwise=[Get("b")])],
+    ids=["get_many", "txn"],
+)
+def test_a_transaction_that_only_reads_has_no_idempotency_key_and_no_unknown_outcome(connect, cluster, read):
+    with Gateway(cluster.leader().url) as gateway:
+        gateway.always = RESPONSE_LOST
+        with pytest.raises(Unavailable):
+            read(connect([gateway.url], timeout=0.5))
+    assert {headers["idempotency-key"] for headers in gateway.headers} == {None}
 
 
 def test_what_was_never_forwarded_is_rejected(connect):
@@ -123,6 +136,8 @@ def test_a_latest_read_is_one_request_and_the_others_ask_for_the_node_s_copy(con
             store = connect([gateway.url], consistency=consistency)
             assert asked(lambda store=store: (store.get(key), store.list(key))) == [["local"], ["local"]]
             assert asked(lambda store=store: store.get(key, consistency="latest")) == [["linearizable"]]
+            assert asked(lambda store=store: store.get(key + "missing", consistency="latest")) == [["linearizable"]]
+            assert asked(lambda store=store: store.get(key + "missing")) == [["local"]]
 
     with pytest.raises(ValueError, match="consistency must be"):
         connect(cluster.urls, consistency="local")
@@ -229,7 +244,7 @@ def test_a_lagging_node_shows_nothing_older_than_the_client_has_seen(connect, cl
         other.put(key, 4)
         assert connect([follower.url]).get(key, consistency="latest").value == 4
         assert after(lambda store: store.put(key, 5)).watch(key, initial=True).poll()[0].value == 5
-        # A 404 has no version.
+        # The 404 of a delete has no version.
         for sees_no_key in (
             lambda store: store.get(key),
             lambda store: store.get(key, consistency="latest"),

@@ -38,12 +38,25 @@ def test_an_enum_member_means_its_value_in_every_argument(store, cluster, key):
     Number = Enum("Number", {"VERSION": version, "LIMIT": 1}, type=int)
     version = store.put(Text.A, 2, if_version=Number.VERSION)
     assert store.get(Text.A) == store.txn(then=[Get(Text.A)]).reads[Text.A] == Entry(key + "a", 2, version)
+    assert store.get_many([Text.A]) == [store.get(key + "a")]
+    with store.mirror(Text.PREFIX) as mirror:
+        assert mirror.get(Text.A) == store.get(key + "a")
     assert store.history(Text.A).changes[0].version == version
 
     counted = store.increment(Text.B, idempotency_key=Text.ONCE)
     assert store.increment(key + "b", idempotency_key=key + "once") == counted
     assert store.list(Text.PREFIX, after=Text.A, limit=Number.LIMIT, consistency=Text.STALE) == [counted]
     assert store.delete(Text.B) and store.delete_prefix(Text.PREFIX) == 1
+
+
+def test_get_many_returns_an_entry_or_none_for_each_key_in_order(store, key):
+    a, b = (Entry(key + name, value, store.put(key + name, value)) for name, value in [("a", None), ("b", b"\xff")])
+    assert store.get_many(iter([b.key, key + "missing", a.key, b.key])) == [b, None, a, b]
+    assert store.get_many([]) == []
+    with pytest.raises(TypeError, match="not one string"):
+        store.get_many(key)
+    with pytest.raises(Rejected, match="TXN_OPS_MAX"):
+        store.get_many([key] * 129)
 
 
 def test_bytes_stay_bytes_and_lookalikes_stay_json(store, cluster, key):

@@ -7,8 +7,8 @@
 The protocol is written once, in `_core`, as generators that do no I/O. The drivers in `_http` run them.
 """
 
-from ._asyncio import AsyncClient, AsyncLease, AsyncLock, AsyncWatch
-from ._blocking import Client, Lease, Lock, Watch
+from ._asyncio import AsyncClient, AsyncLease, AsyncLock, AsyncMirror, AsyncWatch
+from ._blocking import Client, Lease, Lock, Mirror, Watch
 from ._errors import Conflict, LockHeld, LockLost, OutcomeUnknown, QuorateError, Rejected, Unavailable
 from ._types import (
     Comparison,
@@ -39,6 +39,7 @@ __all__ = [
     "AsyncClient",
     "AsyncLease",
     "AsyncLock",
+    "AsyncMirror",
     "AsyncWatch",
     "Client",
     "Comparison",
@@ -62,6 +63,7 @@ __all__ = [
     "Lock",
     "LockHeld",
     "LockLost",
+    "Mirror",
     "Operation",
     "OutcomeUnknown",
     "Put",

@@ -7,11 +7,12 @@ from contextvars import ContextVar
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 from weakref import WeakSet
 
-from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
+from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, BaseMirror, describe
 from ._core import election, kv, lease, lock, txn
-from ._core.fork import PerProcess
+from ._core.fork import PerProcess, this_process
 from ._core.history import history
 from ._core.hold import Hold, log
+from ._core.mirror import LocalCopy
 from ._core.session import Session
 from ._core.steps import Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
@@ -43,6 +44,7 @@ class AsyncClient(BaseClient):
     """
 
     get = _method(kv.get)
+    get_many = _method(txn.get_many)
     list = _method(kv.list_entries)
     history = _method(history)
     put = _method(kv.put)
@@ -62,6 +64,10 @@ class AsyncClient(BaseClient):
     ) -> "AsyncWatch[Event]":
         """`Client.watch` for `async for`. It begins at `async with`, or else at its first step."""
         return AsyncWatch(self, Feed.of_events(Changes(self._session, key, prefix, initial, after)))
+
+    def mirror(self, prefix: str) -> "AsyncMirror":
+        """`Client.mirror` for `async with`, which loads it."""
+        return AsyncMirror(self, prefix)
 
     def lock(
         self, name: str, *, ttl: Duration = 10, wait: Duration | None = None, holder: str | None = None
@@ -138,6 +144,51 @@ class AsyncWatch(Generic[T]):
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+
+class AsyncMirror(BaseMirror):
+    """See `Mirror`, with a task for the thread. `get` and `list` are plain calls, also for other threads."""
+
+    def __init__(self, client: AsyncClient, prefix: str) -> None:
+        super().__init__(client, LocalCopy(client._session, prefix))
+        self._client = client
+        self._keepers: dict[object, asyncio.Task[None]] = {}
+
+    async def sync(self, *, timeout: Duration | None = None) -> None:
+        """See `Mirror.sync`."""
+        await self._client._run(self._use().sync(timeout), self._copy.closed)
+
+    async def changed(self, seen: int | None = None, timeout: Duration | None = None) -> int:
+        """See `Mirror.changed`."""
+        return await self._client._run(self._use().changed(seen, timeout), self._copy.closed)
+
+    async def __aenter__(self) -> Self:
+        if not self._keepers:
+            await self._client._run(self._copy.load(), self._copy.closed)
+        self._use()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+        keeper = self._keepers.get(this_process())
+        if keeper and keeper.get_loop() is asyncio.get_running_loop():
+            await asyncio.wait([keeper])
+
+    def _ensure_keeper(self) -> None:
+        if not self._copy.change_count:
+            raise RuntimeError("the mirror is not loaded yet: use it in an `async with` block")
+
+        # The end of `asyncio.run` cancels the task, and the mirror may be used in the next.
+        keeper = self._keepers.get(this_process())
+        if (keeper is None or keeper.done()) and (loop := asyncio._get_running_loop()):
+            keep = _keep_mirror(self._client._driver.get(), self._copy)
+            self._keepers[this_process()] = loop.create_task(keep, name=f"quorate mirror {self._copy.prefix}")
+
+
+async def _keep_mirror(driver: Driver, copy: LocalCopy) -> None:
+    with suppress(Stopped):
+        for steps, stop in copy.jobs():
+            await driver.run(steps, stop)
 
 
 class _Lost(asyncio.Event):

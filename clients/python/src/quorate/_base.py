@@ -8,17 +8,19 @@ from contextlib import contextmanager
 from itertools import takewhile
 from typing import Any, Generic, TypeVar, get_args
 
+from ._core.clock import now
 from ._core.codec import seconds
 from ._core.fork import PerProcess
 from ._core.hold import Hold
 from ._core.lease import LeaseHold
 from ._core.lock import LockHold
+from ._core.mirror import LocalCopy
 from ._core.session import Session
 from ._core.steps import Stop
 from ._headers import ExtraHeaders
 from ._settings import Settings
 from ._token import Token
-from ._types import Comparison, Consistency, Duration, Headers
+from ._types import Comparison, Consistency, Duration, Entry, Headers
 
 H = TypeVar("H", bound=Hold)
 
@@ -70,7 +72,8 @@ class BaseClient:
         settings = Settings(urls, hidden, token_file, ca, cert, key)
         timeout = seconds(timeout, "timeout", is_zero_allowed=False)
         self._session = Session(settings, timeout, consistency, ExtraHeaders(headers))
-        self._open(settings, Stop("the client is closed"))
+        self._closed = Stop("the client is closed")
+        self._open(settings, self._closed)
 
     def _open(self, settings: Settings, closed: Stop) -> None:
         raise NotImplementedError
@@ -82,6 +85,45 @@ class BaseClient:
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({list(self.urls)})"
+
+
+class BaseMirror:
+    """The keeper refers only to the copy, so a mirror that is dropped ends it."""
+
+    def __init__(self, client: BaseClient, copy: LocalCopy) -> None:
+        self._client_closed = client._closed
+        self._copy = copy
+
+    def get(self, key: str) -> Entry | None:
+        """Returns the entry of a key, or `None`, without a request. A key outside the prefix raises `ValueError`."""
+        return self._use().get(key)
+
+    def list(self) -> list[Entry]:
+        """Returns all entries in key order, as they were at one moment, without a request."""
+        return self._use().entries()
+
+    @property
+    def age(self) -> float:
+        """The mirror has every write that was acknowledged more than these seconds ago. Normally up to about 2."""
+        synced_at = self._use().synced_at
+        return now() - synced_at
+
+    def close(self) -> None:
+        """Ends the mirror, also from another thread or task. Calls that wait, and later ones, raise `RuntimeError`."""
+        self._copy.close()
+
+    def __del__(self) -> None:
+        self._copy.close()
+
+    def _use(self) -> LocalCopy:
+        for stop in (self._copy.closed, self._client_closed):
+            if stop.is_set:
+                raise RuntimeError(stop.message)
+        self._ensure_keeper()
+        return self._copy
+
+    def _ensure_keeper(self) -> None:
+        raise NotImplementedError
 
 
 @contextmanager

@@ -7,12 +7,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Concatenate, Generic, Literal, ParamSpec, Self, TypeVar, overload
 
-from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, describe
+from ._base import BaseClient, BaseHeld, BaseLease, BaseLock, BaseMirror, describe
 from ._core import election, kv, lease, lock, txn
 from ._core.clock import SLICE_S, now
-from ._core.fork import PerProcess
+from ._core.fork import PerProcess, this_process
 from ._core.history import history
 from ._core.hold import Hold
+from ._core.mirror import LocalCopy
 from ._core.session import Session
 from ._core.steps import Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
@@ -35,7 +36,7 @@ def _method(operation: Callable[Concatenate[Session, P], Steps[T]]) -> Callable[
 
 
 class Client(BaseClient):
-    """A cluster in either mode. Threads may share a client and its locks, but not its leases and watches.
+    """A cluster in either mode. Threads may share a client, its locks and mirrors, but no lease or watch.
 
     A forked child may go on using it. It gets its own connections, and holds none of its parent's locks and leases:
     their `lost` is set there.
@@ -47,6 +48,7 @@ class Client(BaseClient):
     """
 
     get = _method(kv.get)
+    get_many = _method(txn.get_many)
     list = _method(kv.list_entries)
     history = _method(history)
     put = _method(kv.put)
@@ -74,6 +76,10 @@ class Client(BaseClient):
         gone.
         """
         return Watch(self, Feed.of_events(Changes(self._session, key, prefix, initial, after)))
+
+    def mirror(self, prefix: str) -> "Mirror":
+        """Returns a local copy of the keys that begin with `prefix`, current as of this call. That needs a leader."""
+        return Mirror(self, prefix)
 
     def lock(self, name: str, *, ttl: Duration = 10, wait: Duration | None = None, holder: str | None = None) -> "Lock":
         """A lock for a `with` block, which excludes `quorate lock` too. `name` is a key that has no other use.
@@ -107,7 +113,7 @@ class Client(BaseClient):
         return Lease(self, lambda: lease.LeaseHold(self._session, ttl))
 
     def close(self) -> None:
-        """Closes the connections. Watches end; locks and leases that are still held are lost, and expire."""
+        """Closes the connections. Watches and mirrors end; held locks and leases are lost, and expire."""
         self._driver.get().close()
 
     def __enter__(self) -> Self:
@@ -158,6 +164,55 @@ class Watch(Generic[T]):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+class Mirror(BaseMirror):
+    """A copy of some keys in memory, which a thread keeps current. In a forked child, the first use starts another.
+
+    It lags behind the cluster, also behind this client's own writes, unless you `sync`. No read shows a part of a
+    transaction. Each read decodes the value anew, so a caller may change what it gets. The entries have no `ttl`.
+
+    After any failure it serves what it has, warns once, and keeps trying: `age` grows, and `sync` raises the cause.
+    """
+
+    def __init__(self, client: Client, prefix: str) -> None:
+        super().__init__(client, LocalCopy(client._session, prefix))
+        self._client = client
+        self._keepers: dict[object, threading.Thread] = {}
+        client._run(self._copy.load())
+        self._ensure_keeper()
+
+    def sync(self, *, timeout: Duration | None = None) -> None:
+        """Returns once the mirror has every write that was acknowledged before this call. That needs a leader."""
+        self._client._run(self._use().sync(timeout), self._copy.closed)
+
+    def changed(self, seen: int | None = None, timeout: Duration | None = None) -> int:
+        """Returns the count of the mirror's changes, once that differs from `seen`, or else after `timeout`.
+
+        The first load counts as 1, and so do changes that arrive together.
+        """
+        return self._client._run(self._use().changed(seen, timeout), self._copy.closed)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _ensure_keeper(self) -> None:
+        process = this_process()
+        if process not in self._keepers:
+            arguments, name = (self._client._driver.get(), self._copy), f"quorate mirror {self._copy.prefix}"
+            keeper = threading.Thread(target=_keep_mirror, args=arguments, name=name, daemon=True)
+            # Several threads of a forked child may get here at once.
+            if self._keepers.setdefault(process, keeper) is keeper:
+                keeper.start()
+
+
+def _keep_mirror(driver: Driver, copy: LocalCopy) -> None:
+    with suppress(Stopped):
+        for steps, stop in copy.jobs():
+            driver.run_interruptible(steps, stop)
 
 
 class _Lost(threading.Event):

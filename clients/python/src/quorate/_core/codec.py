@@ -3,6 +3,7 @@
 import json
 import math
 import re
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
@@ -78,6 +79,11 @@ def decode_ttl(found: dict[str, Any]) -> float | None:
 
 def decode_entry(key: str, found: dict[str, Any]) -> Entry:
     return Entry(key, decode_value(found), found["version"], ttl=decode_ttl(found))
+
+
+def encode_reads(keys: Iterable[str]) -> bytes:
+    """A transaction that reads the keys."""
+    return _dump({"then": [{"op": "read", "key": key} for key in keys]})
 
 
 def encode_object(**fields: str | int | bytes | None) -> bytes:

@@ -279,6 +279,10 @@ class Call:
             return body
 
         code = body.get("error", "")
+        if code == "key_not_found" and request.path == "/read":
+            # As in a transaction. The version covers the key's delete, so no "session" read shows the key again.
+            return {"found": False, "version": body.get("store_version", 0)}
+
         message = quoted(code, body.get("message"))
         if status == 412:
             raise Conflict(message, version=body.get("version", 0))

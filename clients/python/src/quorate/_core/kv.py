@@ -42,20 +42,8 @@ def get(
 
 def _read(session: Session, key: str, consistency: Consistency, deadline: float) -> Steps[Json]:
     """The node's response, which is empty for a missing key."""
-    while True:
-        try:
-            return (yield from session.read(Request("/read", {"key": key}, key=key), consistency, deadline))
-        except Rejected as error:
-            if error.code != "key_not_found":
-                raise
-        if consistency == "latest":
-            session.note_unversioned()
-        if consistency != "session":
-            return {}
-        # A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
-        query = {"prefix": key, "limit": 1, "keys_only": True}
-        if key not in (yield from session.read(Request("/data", query), consistency, deadline))["data"]:
-            return {}
+    response = yield from session.read(Request("/read", {"key": key}, key=key), consistency, deadline)
+    return response if response.get("found", True) else {}
 
 
 def list_entries(

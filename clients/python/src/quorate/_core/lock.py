@@ -18,13 +18,13 @@ from .._types import Comparison, Delete, Duration, Get, HasValue, HasVersion, Le
 from . import txn
 from .clock import now
 from .codec import argument_text, seconds
+from .cursor import long_poll
 from .election import holder_in, holder_of_lock
 from .hold import RETRY_PAUSE_S, Hold, log
 from .request import Request
 from .session import Session
 from .steps import Steps, Wait
 from .ticket import Ticket
-from .watch import long_poll
 
 # The pause when no watch can tell when to try again, as at a full store.
 _LONG_PAUSE_S = 0.5
@@ -176,7 +176,7 @@ class LockHold(Hold):
                 yield Wait(min(now() + _LONG_PAUSE_S, end, ticket.renew_at))
                 return
             position = max(position, page["version"])
-            if any(event["event"] == "delete" for event in page["events"]):
+            if any(event.event == "delete" for event in page["events"]):
                 return
 
     def _deadline(self) -> float:

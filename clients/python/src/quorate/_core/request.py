@@ -3,13 +3,13 @@
 import json
 import math
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from .._token import Token
 from .clock import now
 from .codec import NOT_JSON, argument_text, encode_query, parse_json
+from .events import SYNCED, parse_listing, parse_poll
 from .nodes import Node
 from .steps import Reply, Send
 
@@ -17,9 +17,6 @@ Json = dict[str, Any]
 
 # Their responses have values, and only the node can tell bytes from JSON.
 _SHOWS_VALUES = frozenset(["/read", "/data", "/txn", "/watch", "/history"])
-
-# The stream of a listing ends with the event that has this line. No value has it: each line of data has a prefix.
-_SYNCED = b"\nevent: synced\n"
 
 
 @dataclass(slots=True)
@@ -90,15 +87,15 @@ class Request:
         if self.history_id:
             headers["quorate-history-id"] = self.history_id
 
-        until = _SYNCED if self.is_listing else None
+        until = SYNCED if self.is_listing else None
         query = query and "?" + query[1:]
         return Send(node.url, self.path, query, headers, token, self.body, patience, until, retry_age_ms)
 
     def parse(self, reply: Reply) -> Json | None:
         """The body, if a node wrote it."""
-        if self.is_listing and reply.status == 200:
-            return _parse_listing(reply)
         try:
+            if self.path == "/watch" and reply.status == 200:
+                return parse_listing(reply) if self.is_listing else dict(parse_poll(reply.content))
             body = parse_json(reply.content)
         except NOT_JSON:
             return None
@@ -108,18 +105,3 @@ class Request:
         results = success.get("results")
         first = results[0] if results else success
         return self.key is None or first.get("key") == argument_text("key", self.key)
-
-
-def _parse_listing(reply: Reply) -> Json | None:
-    """The server-sent events up to `synced` in the form of a long poll, if they are complete."""
-    events = []
-    with suppress(*NOT_JSON):
-        for block in reply.content.split(b"\n\n"):
-            lines = block.split(b"\n")
-            data = b"\n".join(line[5:] for line in lines if line.startswith(b"data:"))
-            if b"event: put" in lines:
-                events.append({"event": "put", **parse_json(data)})
-            elif b"event: synced" in lines:
-                history_id = reply.headers.get(b"quorate-history-id", b"").decode("latin-1").strip() or None
-                return {"events": events, "version": parse_json(data)["version"], "history_id": history_id}
-    return None

@@ -165,18 +165,17 @@ class Session:
                 yield from self.cover_unversioned(deadline)
             raise
 
-    def note_unversioned(self) -> None:
-        """After a response that has shown keys to be gone, but not since when. The next "session" read catches up."""
-        with self._mutex.get():
-            self._unversioned += 1
-
     def is_version_behind(self) -> bool:
         """Whether the client may have seen a later state than that of `version`."""
         return self._covered < self._unversioned
 
     def cover_unversioned(self, deadline: float) -> Steps[None]:
-        """Like `note_unversioned`, but tries to catch up at once, so that the next read needs no leader."""
-        self.note_unversioned()
+        """After a change that has shown keys to be gone, but not since when.
+
+        If this cannot catch up at once, the next "session" read does, and needs a leader for it.
+        """
+        with self._mutex.get():
+            self._unversioned += 1
         with suppress(Rejected):
             yield from self.catch_up(deadline, is_one_round=True)
 
@@ -187,11 +186,12 @@ class Session:
             # The reads that wait for this may have all the turns.
             yield from self.catch_up(min(deadline, now() + _CHECK_S), is_one_round=True, takes_turn=False)
 
-    def catch_up(self, deadline: float, *, is_one_round: bool = False, takes_turn: bool = True) -> Steps[None]:
-        """Learns the cluster's version from an empty transaction, which is linearizable in both modes."""
+    def catch_up(self, deadline: float, *, is_one_round: bool = False, takes_turn: bool = True) -> Steps[Json]:
+        """Learns the cluster's version from an empty transaction, which is linearizable, and returns its response."""
         seen, unversioned = self.version, self._unversioned
         send = self.send if takes_turn else self._send
-        version = (yield from send(Request("/txn", body=b"{}", is_one_round=is_one_round), deadline))["version"]
+        present = yield from send(Request("/txn", body=b"{}", is_one_round=is_one_round), deadline)
+        version = present["version"]
         with self._mutex.get():
             self._covered = max(self._covered, unversioned)
             if version < seen:
@@ -200,3 +200,4 @@ class Session:
                 self._unversioned += 1
         if version < seen:
             log.warning("the cluster is back at version %d after %d: it has lost data, or started empty", version, seen)
+        return present

@@ -5,6 +5,7 @@ The generator of a cancelled call is closed, so its `finally` clauses run, but c
 """
 
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeAlias, TypeVar
 
@@ -62,7 +63,7 @@ class Send:
 
 
 class Turn:
-    """A call's place in the line. The driver that waits for it sets `wake`."""
+    """A call's place in a line. The driver that waits for it sets `wake`."""
 
     __slots__ = ("deadline", "has_come", "wake")
 
@@ -70,6 +71,13 @@ class Turn:
         self.deadline = deadline
         self.has_come = False
         self.wake: Callable[[], object] | None = None
+
+    def come(self) -> None:
+        self.has_come = True
+        if self.wake:
+            # Its event loop may be closed.
+            with suppress(RuntimeError):
+                self.wake()
 
 
 @dataclass(slots=True)
@@ -116,7 +124,7 @@ class Stopped(Exception):
 
 
 class Stop:
-    """Ends the steps of a client, a watch, a lock or a lease. It has no mutex, so a signal handler may set it."""
+    """Ends the steps of a client, a watch, a mirror, a lock or a lease. Without a mutex, for signal handlers."""
 
     def __init__(self, message: str) -> None:
         self.message = message

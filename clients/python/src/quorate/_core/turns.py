@@ -5,7 +5,6 @@ operation on the list is atomic, and admitting a call twice does no harm.
 """
 
 import sys
-from contextlib import suppress
 from typing import TypeVar
 
 from .._errors import Unavailable
@@ -59,11 +58,7 @@ class Turns:
             self._remove(first[0])
         for turn in self._line[:CALLS_MAX]:
             if not turn.has_come:
-                turn.has_come = True
-                if turn.wake:
-                    # Its event loop may be closed.
-                    with suppress(RuntimeError):
-                        turn.wake()
+                turn.come()
 
     def _remove(self, turn: Turn) -> None:
         try:

@@ -18,7 +18,7 @@ from .._types import (
     Quorum,
     TxnResult,
 )
-from .codec import decode_value, duration_text, encode_object, encode_value, lease_id
+from .codec import decode_value, duration_text, encode_object, encode_reads, encode_value, lease_id
 from .request import Json, Request
 from .session import Session
 from .steps import Steps
@@ -37,6 +37,7 @@ def txn(
 ) -> Steps[TxnResult]:
     """Atomically runs `then` if all comparisons in `when` hold, and else `otherwise`.
 
+    One that only reads is a "latest" read, which needs no `idempotency_key` and has no unknown outcome.
     One that changes keys and also reads more than 16 KiB is not retried: a lost response raises `OutcomeUnknown`.
     """
     then, otherwise = list(then), list(otherwise)
@@ -64,6 +65,18 @@ def txn(
     return decode((yield from session.send(request, deadline)))
 
 
+def get_many(session: Session, keys: Iterable[str], *, timeout: Duration | None = None) -> Steps[list[Entry | None]]:
+    """Returns the entry of each key, or `None`, in the order of the keys and as they were at one moment.
+
+    It is one "latest" read of up to `TXN_OPS_MAX` keys, 128 by default. The entries have no `ttl`.
+    """
+    if isinstance(keys, str):
+        raise TypeError("keys must be a list of keys, not one string")
+
+    done = yield from session.send(Request("/txn", body=encode_reads(keys)), session.deadline(timeout))
+    return [_entry(read) for read in done["results"]]
+
+
 def encode(when: Iterable[Comparison], then: Iterable[Operation], otherwise: Iterable[Operation] = ()) -> bytes:
     return b'{"if":[%b],"then":[%b],"else":[%b]}' % (
         b",".join(map(_comparison, when)),
@@ -73,12 +86,12 @@ def encode(when: Iterable[Comparison], then: Iterable[Operation], otherwise: Ite
 
 
 def decode(done: Json) -> TxnResult:
-    reads = {
-        read["key"]: Entry(read["key"], decode_value(read), read["version"]) if read.get("found", True) else None
-        for read in done["results"]
-        if read["op"] == "read"
-    }
+    reads = {read["key"]: _entry(read) for read in done["results"] if read["op"] == "read"}
     return TxnResult(done["succeeded"], done["version"], reads)
+
+
+def _entry(read: Json) -> Entry | None:
+    return Entry(read["key"], decode_value(read), read["version"]) if read.get("found", True) else None
 
 
 def _comparison(comparison: Comparison) -> bytes:

@@ -1,43 +1,19 @@
-"""Watches that never end.
+"""Watches that never end. A watch keeps a digest of each key, so that it can turn a new listing into changes."""
 
-A watch asks for one response at a time, each from the version of the last one, so any node can give the next. It begins
-with a listing, and keeps a digest of each key. When no node has the changes any more, or the cluster has begun a new
-history, it lists again and compares.
-"""
-
-import logging
 import math
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
-from .._errors import Rejected, Unavailable
+from .._errors import Unavailable
 from .._types import Duration, Event
-from .clock import now, pauses
-from .codec import decode_value, seconds
-from .request import Json, Request
+from .clock import now
+from .codec import seconds
+from .cursor import Cursor, Page, log
 from .session import Session
 from .steps import Steps, Stop, Stopped, Wait
 
-log = logging.getLogger("quorate.watch")
-
 T = TypeVar("T")
-
-# A node pads a longer wait.
-_WAIT_MAX_S = 15
-
-
-def long_poll(session: Session, request: Request, until: float, grace: float) -> Steps[Json]:
-    """The next changes; none at `until`, or earlier. Without any response, it gives up `grace` seconds after that."""
-    request.waits_until = max(now(), min(until, now() + min(session.patience, _WAIT_MAX_S)))
-    return (yield from session.send(request, request.waits_until + grace))
-
-
-def _events(page: Json) -> list[Event]:
-    return [
-        Event(event["event"], event["key"], decode_value(event), event["version"], event.get("reason"))
-        for event in page["events"]
-    ]
 
 
 def _digest(event: Event) -> int:
@@ -56,29 +32,22 @@ class Changes:
         self.key = key
         self.is_initial = initial
         self._session = session
-        self._keys = {"key": key, "prefix": prefix}
+        self._cursor = Cursor(session, key, prefix)
         self._after = after
         self._known: dict[str, int] = {}
-        # All changes up to this version are delivered.
-        self._position = 0
-        # `_known` holds from this version on. Only `after` puts the position before it.
-        self._listed_at = 0
-        self._history_id: str | None = None
-        self._must_list = self._is_waiting = False
-        # The last poll has had no response, as when the caller has cancelled it.
-        self._is_in_doubt = False
+        self._is_waiting = False
 
     def start(self) -> Steps[list[Event]]:
         """Unlike later steps it fails if no node responds, which is more likely a mistake than an outage."""
-        events = yield from self._list(self._session.deadline())
+        events = self._take((yield from self._cursor.list(self._session.deadline())))
         if self._after is not None:
-            self._position = self._after
+            self._cursor.position = self._after
         return events if self.is_initial else []
 
     def next(self, end: float) -> Steps[list[Event]]:
         """The next changes; none if there were none for a while."""
         try:
-            events = yield from self._poll_or_list(end)
+            page = yield from self._cursor.next(end)
         except Unavailable as error:
             if not self._is_waiting:
                 log.warning("a watch waits for a node: %s", error)
@@ -86,69 +55,24 @@ class Changes:
             yield Wait(min(now() + 0.1, end))
             return []
         self._is_waiting = False
-        return events
+        return sorted(self._take(page), key=lambda event: event.version)
 
-    def _poll_or_list(self, end: float) -> Steps[list[Event]]:
-        if not self._must_list:
-            # Without the keys of that time, nobody can tell which of them were deleted.
-            needs_history = self._position < self._listed_at
-            try:
-                return (yield from self._poll(end, needs_history))
-            except Rejected as error:
-                if error.code != "purged" or needs_history:
-                    raise
-            log.info("no node has the changes after version %d: listing again", self._position)
-            self._must_list = True
-        differences = yield from self._list(min(self._session.deadline(), max(end, now()) + self._session.patience))
-        return sorted(differences, key=lambda event: event.version)
+    def _take(self, page: Page) -> list[Event]:
+        """Returns the changes of a page, or how a listing differs from the known keys."""
+        events = [Event(raw.event, raw.key, raw.decode(), raw.version, raw.reason) for raw in page.events]
+        self._cursor.advance(page)
 
-    def _poll(self, end: float, needs_history: bool) -> Steps[list[Event]]:
-        query = {**self._keys, "from": self._position}
-        # A caller that cancels its polls might never sit out a wait for a frozen node.
-        grace = math.inf if needs_history else 0 if self._is_in_doubt else 1
-        request = Request("/watch", query, history_id=self._history_id, purged_grace=grace)
-        # Only a poll that does not wait tells a frozen node from one without changes, before it is cancelled again.
-        until, self._is_in_doubt = now() if self._is_in_doubt else end, True
-        page = yield from long_poll(self._session, request, until, self._session.patience)
-        # Only ever forward: this node may be behind the last one.
-        events, self._position = _events(page), max(self._position, page["version"])
-        self._history_id, self._is_in_doubt = self._history_id or page.get("history_id"), False
+        if page.is_listing:
+            before, self._known = self._known, {event.key: _digest(event) for event in events}
+            changed = [event for event in events if before.get(event.key) != self._known[event.key]]
+            return changed + [Event("delete", key, None, page.version) for key in before if key not in self._known]
+
         for event in events:
             if event.kind == "put":
                 self._known[event.key] = _digest(event)
             else:
                 self._known.pop(event.key, None)
-        if events:
-            self._session.observe(events[-1].version)
         return events
-
-    def _list(self, deadline: float) -> Steps[list[Event]]:
-        """Moves to the present, and returns how that differs from the known keys."""
-        session, backoff = self._session, pauses()
-        if session.is_version_behind():
-            yield from session.check_version(deadline)
-        while True:
-            # `/watch` takes no `min_version`.
-            seen = session.version
-            query = {**self._keys, "initial": True}
-            listing = yield from session.send(Request("/watch", query, is_listing=True, is_local=True), deadline)
-            version = listing["version"]
-            if version >= seen:
-                break
-            if now() >= deadline:
-                raise Unavailable(f"no node has caught up with version {seen} in time", code="not_caught_up")
-            session.nodes.demote(session.nodes.order[0])
-            yield from session.check_version(deadline)
-            yield Wait(now() + next(backoff))
-        if self._history_id and listing["history_id"] not in (None, self._history_id):
-            log.warning("the cluster has lost data, or started empty: a watch delivers the differences")
-        self._history_id, self._must_list = listing["history_id"], False
-        puts = _events(listing)
-        before, self._known = self._known, {event.key: _digest(event) for event in puts}
-        self._position = self._listed_at = version
-        session.observe(version)
-        changed = [event for event in puts if before.get(event.key) != self._known[event.key]]
-        return changed + [Event("delete", key, None, version) for key in before if key not in self._known]
 
 
 class Feed(Generic[T]):
