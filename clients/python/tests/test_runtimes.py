@@ -82,6 +82,11 @@ def test_greenlets_share_a_client(cluster, key, patch):
     assert cluster.data(key) == {key + "count": 3, key + "seen": 0}
 
 
+@pytest.mark.parametrize("patch", ["none", "patch_socket", "patch_all"])
+def test_a_mirror_goes_on_in_forked_children_and_in_their_parent(cluster, key, patch):
+    run_program("mirroring.py", cluster, key, patch)
+
+
 def test_an_event_loop_need_not_watch_sockets(cluster, key, monkeypatch):
     class AsOnWindows(asyncio.SelectorEventLoop):
         add_reader, add_writer = asyncio.AbstractEventLoop.add_reader, asyncio.AbstractEventLoop.add_writer

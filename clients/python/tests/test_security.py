@@ -14,10 +14,8 @@ from quorate import AsyncClient, Client, Rejected
 def secrets(tmp_path_factory):
     directory = tmp_path_factory.mktemp("secrets")
     run("certs", "--dir", directory, "node", "--client", "app").check_returncode()
-    for name, prefix in (("app", "app/"), ("other", "other/")):
-        made = run(
-            "token", "new", "--file", directory / "tokens", "--name", name, "--role", "write", "--prefix", prefix
-        )
+    for name, role, prefix in (("app", "write", "app/"), ("other", "write", "other/"), ("reader", "read", "app/")):
+        made = run("token", "new", "--file", directory / "tokens", "--name", name, "--role", role, "--prefix", prefix)
         (directory / f"{name}.token").write_text(made.stdout)
     return directory
 
@@ -54,6 +52,17 @@ def test_the_variables_of_the_cli_lead_to_the_leader_over_tls(connect, secured, 
         assert store.get("app/missing") is None
     with pytest.raises(Rejected, match="forbidden"):
         store.put("other/x", 1)
+
+
+def test_a_token_that_only_reads_a_prefix_may_mirror_it(connect, secured, identity, secrets):
+    writer = connect(secured.urls, **identity)
+    reader = connect(secured.urls, **identity | {"token_file": secrets / "reader.token"})
+    with reader.mirror("app/") as mirror:
+        version = writer.put("app/flag", True)
+        mirror.sync()
+        assert mirror.get("app/flag").version == reader.get_many(["app/flag"])[0].version == version
+    with pytest.raises(Rejected, match="forbidden"), reader.mirror("other/"):
+        pytest.fail("the mirror is not loaded")
 
 
 def test_a_host_name_may_end_with_a_dot(connect, secured, identity, monkeypatch):

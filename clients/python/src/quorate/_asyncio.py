@@ -67,7 +67,7 @@ class AsyncClient(BaseClient):
 
     def mirror(self, prefix: str) -> "AsyncMirror":
         """`Client.mirror` for `async with`, which loads it."""
-        return AsyncMirror(self, prefix)
+        return AsyncMirror(self, LocalCopy(self._session, prefix))
 
     def lock(
         self, name: str, *, ttl: Duration = 10, wait: Duration | None = None, holder: str | None = None
@@ -149,8 +149,8 @@ class AsyncWatch(Generic[T]):
 class AsyncMirror(BaseMirror):
     """See `Mirror`, with a task for the thread. `get` and `list` are plain calls, also for other threads."""
 
-    def __init__(self, client: AsyncClient, prefix: str) -> None:
-        super().__init__(client, LocalCopy(client._session, prefix))
+    def __init__(self, client: AsyncClient, copy: LocalCopy) -> None:
+        super().__init__(client, copy)
         self._client = client
         self._keepers: dict[object, asyncio.Task[None]] = {}
 

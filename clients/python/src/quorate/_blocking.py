@@ -79,7 +79,7 @@ class Client(BaseClient):
 
     def mirror(self, prefix: str) -> "Mirror":
         """Returns a local copy of the keys that begin with `prefix`, current as of this call. That needs a leader."""
-        return Mirror(self, prefix)
+        return Mirror(self, LocalCopy(self._session, prefix))
 
     def lock(self, name: str, *, ttl: Duration = 10, wait: Duration | None = None, holder: str | None = None) -> "Lock":
         """A lock for a `with` block, which excludes `quorate lock` too. `name` is a key that has no other use.
@@ -166,6 +166,17 @@ class Watch(Generic[T]):
         self.close()
 
 
+class _Keeper(threading.Thread):
+    """The thread of a mirror, a lock or a lease. Under gevent it is a greenlet, which survives a fork."""
+
+    def run(self) -> None:
+        process = this_process()
+        super().run()
+        # The child's `threading` has forgotten this thread, and would print a traceback at its end.
+        if this_process() != process:
+            threading.Event().wait()
+
+
 class Mirror(BaseMirror):
     """A copy of some keys in memory, which a thread keeps current. In a forked child, the first use starts another.
 
@@ -175,11 +186,11 @@ class Mirror(BaseMirror):
     After any failure it serves what it has, warns once, and keeps trying: `age` grows, and `sync` raises the cause.
     """
 
-    def __init__(self, client: Client, prefix: str) -> None:
-        super().__init__(client, LocalCopy(client._session, prefix))
+    def __init__(self, client: Client, copy: LocalCopy) -> None:
+        super().__init__(client, copy)
         self._client = client
         self._keepers: dict[object, threading.Thread] = {}
-        client._run(self._copy.load())
+        client._run(copy.load())
         self._ensure_keeper()
 
     def sync(self, *, timeout: Duration | None = None) -> None:
@@ -203,7 +214,7 @@ class Mirror(BaseMirror):
         process = this_process()
         if process not in self._keepers:
             arguments, name = (self._client._driver.get(), self._copy), f"quorate mirror {self._copy.prefix}"
-            keeper = threading.Thread(target=_keep_mirror, args=arguments, name=name, daemon=True)
+            keeper = _Keeper(target=_keep_mirror, args=arguments, name=name, daemon=True)
             # Several threads of a forked child may get here at once.
             if self._keepers.setdefault(process, keeper) is keeper:
                 keeper.start()
@@ -260,7 +271,7 @@ class _Held(BaseHeld[H]):
             self.lost.clear()
             self._client._run(hold.acquire(), hold.stop)
             run, name = self._client._run, f"quorate {hold}"
-            keeper = threading.Thread(target=run, args=(hold.keep(), hold.stop), name=name, daemon=True)
+            keeper = _Keeper(target=run, args=(hold.keep(), hold.stop), name=name, daemon=True)
             # While Python exits, no other thread runs, and to wait for one would hang.
             if not sys.is_finalizing():
                 keeper.start()

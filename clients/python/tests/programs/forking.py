@@ -19,10 +19,14 @@ for held in (parents_lock, parents_lease):
     atexit.register(held.release)
 store.put(PREFIX + "parent/leased", 0, lease=parents_lease)
 shared_lock = store.lock(PREFIX + "lock")
+mirror = store.mirror(PREFIX + "mirrored/")
 
 
 def job(nth):
     values = [store.get(f"{PREFIX}in/{nth}").value for _ in range(10)]
+    store.put(f"{PREFIX}mirrored/{nth}", nth)
+    mirror.sync()
+    values.append(mirror.get(f"{PREFIX}mirrored/{nth}").value)
     is_disowned = parents_lock.lost.is_set() and parents_lease.lost.is_set()
     parents_lock.release()
     parents_lease.release()
@@ -47,16 +51,20 @@ def celery_worker():
 
 
 async_store = AsyncClient(timeout=60)
+async_mirror = async_store.mirror(PREFIX + "mirrored/")
 
 
 def job_with_asyncio(nth):
     assert asyncio.run(async_store.get(f"{PREFIX}in/{nth}")).value == nth
     job(nth)
+    asyncio.run(async_mirror.sync())
+    assert async_mirror.get(f"{PREFIX}mirrored/{nth}").value == nth
 
 
 def process_pool():
     with asyncio.Runner() as runner:
         before = runner.run(async_store.list(PREFIX + "in/", consistency="latest"))
+        runner.run(async_mirror.__aenter__())
         with multiprocessing.get_context("fork").Pool(4) as pool:
             pool.map(job_with_asyncio, JOBS)
         assert runner.run(async_store.list(PREFIX + "in/")) == before
