@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Python client with pip, as a user does, and tests it on clusters of both modes, on free ports of loopback.
-# The tests also run the examples of docs/clients.md. Arguments go to pytest.
+# The tests also run the examples of docs/clients.md and docs/recipes.md. Arguments go to pytest.
 #
 #   scripts/python_test.sh                                        what `cargo build` has built
 #   QUORATE_BIN=target/release/quorate scripts/python_test.sh     another program
@@ -36,5 +36,5 @@ cd clients/python
 "$tools/bin/pytest" --quiet -p no:cacheprovider "$@"
 if [ $# -eq 0 ]; then
   # What depends on the parsers, with the oldest versions that the package allows.
-  PYTHONPATH=$tools/oldest "$tools/bin/pytest" --quiet -p no:cacheprovider -k "quorum and (socket or tls or read_back or bytes) or test_http"
+  PYTHONPATH=$tools/oldest "$tools/bin/pytest" --quiet -p no:cacheprovider -k "quorum and (socket or tls or read_back or bytes or decoded or lists_again) or test_http"
 fi
