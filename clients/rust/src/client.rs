@@ -129,8 +129,14 @@ impl Client {
         request: impl Fn() -> NodeRequest<'a>,
     ) -> Result<Response> {
         let (_, response) = self.exchange(deadline, request).await?;
+        if response.is_success() {
+            return Ok(response);
+        }
+
+        // A node that lacks the delete of a missing key could otherwise show it again.
+        self.note(response.store_version().unwrap_or_default());
         // A rejection means the same for a read and a change.
-        if response.is_success() { Ok(response) } else { Err(response.error(Effect::Read)) }
+        Err(response.error(Effect::Read))
     }
 
     /// Repeats a request, as far as that is safe, until a node has done it or rejected it for good, or the deadline has come.

@@ -128,8 +128,9 @@ impl Error {
         self.message().lines().next().unwrap_or_default()
     }
 
-    /// Whether it may go away by itself, as an outage does.
-    #[doc(hidden)]
+    /// Whether it may go away by itself, as an outage does, so that a loop which supervises calls should go on.
+    /// An unknown outcome is transient too: repeat such a change only with its idempotency key, or if a second
+    /// one does no harm.
     pub fn is_transient(&self) -> bool {
         matches!(self.cause(), None | Some(Cause::Unavailable | Cause::NoConnection))
     }

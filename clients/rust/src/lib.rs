@@ -25,6 +25,7 @@
 //! - A call finds the leader and fails over, within [one deadline](Builder::timeout).
 //! - A change is retried with an idempotency key, so it is applied once. If it fails, [`Error`] says whether it may have been applied.
 //! - A read reflects every write that was acknowledged before it, unless [told otherwise](Consistency).
+//! - A [`Mirror`] serves the reads of a prefix without a request.
 //! - A [`Watch`] outlasts any outage, and a [`Lock`] excludes `quorate lock` and the Python client too.
 //! - Any future may be dropped: the next call avoids a node that was silent, and locks and leases are released in the background.
 //!
@@ -46,6 +47,7 @@ mod finite;
 mod history;
 mod lease;
 mod lock;
+mod mirror;
 #[doc(hidden)]
 pub mod raw;
 mod read;
@@ -67,6 +69,7 @@ pub use error::{Cause, Error, Rejection, Result};
 pub use history::{GetHistory, History, KeyChange, KeyState};
 pub use lease::Lease;
 pub use lock::{Acquire, Leader, Lock, Lost, Observer};
+pub use mirror::Mirror;
 pub use read::{Consistency, Get, List};
 pub use txn::{Compare, Op, Txn, TxnResult};
 pub use value::{Entry, Value};

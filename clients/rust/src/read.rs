@@ -5,12 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
 use crate::client::existing;
 use crate::raw::{Effect, NodeRequest, OrderedMap, QueryParams, Response};
-use crate::{BoxFuture, Cause, Client, Entry, Error, Result};
+use crate::{BoxFuture, Cause, Client, Entry, Error, Op, Result, Txn};
 
 /// After an empty start, nodes hold a read back for a `min_version` that may never come, and for longer than many callers wait. So a read
 /// that takes this long, or follows one that had no response, also asks whether the cluster still has that version.
@@ -60,20 +59,35 @@ pub struct List<'a> {
 }
 
 #[derive(Deserialize)]
-pub(crate) struct Listing<Item> {
+pub(crate) struct Listing {
     pub version: u64,
-    pub data: OrderedMap<String, Item>,
-}
-
-/// The query of a listing that has this key, if it exists.
-pub(crate) fn first_key(key: &str) -> QueryParams {
-    QueryParams::default().with("prefix", Some(key)).with("limit", Some(1))
+    pub data: OrderedMap<String, Entry>,
 }
 
 impl Client {
     /// The entry of a key, or `None` if it does not exist.
     pub fn get(&self, key: impl Into<String>) -> Get<'_> {
         Get { client: self, key: key.into(), consistency: self.consistency }
+    }
+
+    /// The entries of several keys, without their TTLs, in the order of `keys` and at one version. It is one
+    /// linearizable request, whatever the client's consistency, for 128 keys at most (`TXN_OPS_MAX`).
+    ///
+    /// ```no_run
+    /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {
+    /// let accounts = store.get_many(["ann", "bob"]).await?;
+    /// println!("bob exists: {}", accounts[1].is_some());
+    /// # Ok(()) }
+    /// ```
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<Vec<Option<Entry>>> {
+        let keys = Vec::from_iter(keys);
+        let reads = self.txn(Txn::new().then(keys.iter().map(Op::get))).await?.reads;
+
+        let for_other_keys = || Error::new(Cause::Other, "the response is for other keys");
+        keys.iter().map(|key| reads.get(key.as_ref()).cloned().ok_or_else(for_other_keys)).collect()
     }
 
     /// The entries whose keys begin with `prefix`, in key order and as they were at one moment.
@@ -153,28 +167,13 @@ impl Get<'_> {
 
     pub(crate) async fn send(self) -> Result<Option<(Entry, Response)>> {
         let Get { client, key, consistency } = self;
-        let (deadline, query) = (client.deadline(), QueryParams::default().with("key", Some(&key)));
-        loop {
-            if let Some(response) = existing(client.read("/read", &query, consistency, deadline).await)? {
-                let entry = Entry { key, ..response.parse(Effect::Read)? };
-                client.note(entry.version);
-                return Ok(Some((entry, response)));
-            }
-            // A 404 has no version, so a node that lacks the delete could show the key again. A listing has one.
-            if consistency == Consistency::Latest {
-                client.must_catch_up.store(true, Ordering::Relaxed);
-            }
-            if consistency != Consistency::Session {
-                return Ok(None);
-            }
-            let first = first_key(&key).with("keys_only", Some(true));
-            let listing: Listing<IgnoredAny> =
-                client.read("/data", &first, consistency, deadline).await?.parse(Effect::Read)?;
-            client.note(listing.version);
-            if listing.data.0.iter().all(|(listed, _)| *listed != key) {
-                return Ok(None);
-            }
-        }
+        let query = QueryParams::default().with("key", Some(&key));
+        let read = client.read("/read", &query, consistency, client.deadline()).await;
+        let Some(response) = existing(read)? else { return Ok(None) };
+
+        let entry = Entry { key, ..response.parse(Effect::Read)? };
+        client.note(entry.version);
+        Ok(Some((entry, response)))
     }
 }
 
@@ -221,7 +220,7 @@ impl<'a> IntoFuture for List<'a> {
         Box::pin(async move {
             let read = client.read("/data", &query, consistency, client.deadline()).await;
             let response = read.map_err(|error| consistency.advise(error))?;
-            let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
+            let Listing { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
             // A quorum-mode follower may hold entries above its own version.
             client.note(data.iter().map(|(_, entry)| entry.version).fold(version, u64::max));
             let mut entries = Vec::from_iter(data.into_iter().map(|(key, entry)| Entry { key, ..entry }));

@@ -183,7 +183,7 @@ pub struct TxnResult {
 }
 
 impl TxnResult {
-    pub(crate) fn of(done: Result<Response>) -> Result<TxnResult> {
+    pub(crate) fn of(done: Result<Response>, effect: Effect) -> Result<TxnResult> {
         #[derive(Deserialize)]
         struct Outcome {
             succeeded: bool,
@@ -198,7 +198,7 @@ impl TxnResult {
             #[serde(default, deserialize_with = "present")]
             value: Option<Value>,
         }
-        let Outcome { succeeded, version, results } = done?.parse(Effect::Change)?;
+        let Outcome { succeeded, version, results } = done?.parse(effect)?;
         let reads = results.into_iter().filter(|result| result.op == "read").map(
             |OpResult { key, version, value, .. }| {
                 (
@@ -212,7 +212,8 @@ impl TxnResult {
 }
 
 impl Client {
-    /// Runs a transaction atomically.
+    /// Runs a transaction atomically. One with no write or delete in either branch is a linearizable read: it
+    /// gets no idempotency key, and its failure is never an unknown outcome.
     ///
     /// One that changes keys and reads more than 16 KiB cannot have an idempotency key. After a lost response or a silent node, it
     /// fails with [`Error::OutcomeUnknown`].
@@ -232,13 +233,15 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn txn(&self, txn: Txn) -> Write<'_, TxnResult> {
-        let (is_read_only, has_reads) = (txn.is_read_only(), txn.operations().any(Op::is_read));
-        let mut write = self.change("/txn", txn.into_body(), TxnResult::of);
-        write.may_drop_key = has_reads && !is_read_only;
-        if is_read_only {
-            // An idempotency record would limit what it reads to 16 KiB.
-            write.retry = Retry::ReadOnly;
+        if txn.is_read_only() {
+            let mut read = self.change("/txn", txn.into_body(), |done| TxnResult::of(done, Effect::Read));
+            read.retry = Retry::ReadOnly;
+            return read;
         }
+
+        let has_reads = txn.operations().any(Op::is_read);
+        let mut write = self.change("/txn", txn.into_body(), |done| TxnResult::of(done, Effect::Change));
+        write.may_drop_key = has_reads;
         write
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::time::Duration;
 
 use tokio::time::timeout_at;
 
@@ -70,7 +71,7 @@ pub struct StartWatch<'a> {
 /// differences, deletes too. For that it keeps each key in memory, with a digest of its value.
 pub struct Watch {
     client: Client,
-    changes: Changes,
+    pub(crate) changes: Changes,
     pending: VecDeque<Event>,
     /// The existing keys were asked for and are not delivered yet, even if there are none.
     owes_listing: bool,
@@ -131,7 +132,7 @@ impl StartWatch<'_> {
         let listing = loop {
             changes.start = Start::Listing(client.seen());
             let is_late = |_| Err(Error::new(Cause::Unavailable, "no node has listed the keys in time"));
-            match timeout_at(deadline, changes.round()).await.unwrap_or_else(is_late) {
+            match timeout_at(deadline, changes.round(Duration::ZERO)).await.unwrap_or_else(is_late) {
                 Ok(listing) => break listing,
                 Err(failure) if client.pause_after(&failure, &mut backoff, deadline).await => {}
                 Err(failure) => return Err(failure),
@@ -179,9 +180,13 @@ impl Watch {
 
     async fn fill(&mut self) -> Result<()> {
         let changes = self.changes.next().await?;
+        self.pending.extend(self.events(changes));
+        Ok(())
+    }
+
+    pub(crate) fn events(&self, changes: Vec<Change>) -> Vec<Event> {
         // A read after an event must not show what was before it.
         self.client.note(changes.last().map_or(0, |change| change.version));
-        self.pending.extend(changes.into_iter().filter_map(Event::of));
-        Ok(())
+        changes.into_iter().filter_map(Event::of).collect()
     }
 }

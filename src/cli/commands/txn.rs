@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::cli::output::{shown_json, shown_key};
-use crate::cli::remote::{Effect, NodeRequest, QueryParams, Target};
+use crate::cli::remote::{NodeRequest, QueryParams, Retry, Target};
 use crate::cli::{CliError, value};
 use crate::input::{Content, QuorumSize};
 use crate::mode::Durability;
@@ -60,6 +60,23 @@ impl OpFields<'_> {
     }
 }
 
+/// Whether neither branch writes or deletes. What is not understood counts as a change.
+fn only_reads(transaction: &RawValue) -> bool {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Branches {
+        then: Vec<Operation>,
+        r#else: Vec<Operation>,
+    }
+    #[derive(Deserialize)]
+    struct Operation {
+        op: String,
+    }
+
+    serde_json::from_str(transaction.get())
+        .is_ok_and(|Branches { then, r#else }| then.iter().chain(&r#else).all(|step| step.op == "read"))
+}
+
 pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
     let TxnArgs { transaction, quorum, durability, retry_key, target } = args;
     // No path of a file begins like this.
@@ -72,11 +89,15 @@ pub(crate) async fn txn(args: TxnArgs) -> Result<(), CliError> {
         "/txn",
         QueryParams::default().with("quorum", quorum).with("durability", durability),
         &body,
-    )?
-    .named(retry_key);
-    let (_, answer) = target.send(&request).await?;
+    )?;
+
+    let is_read = retry_key.is_none() && only_reads(body);
+    let request = if is_read { request.retried(Retry::ReadOnly) } else { request.named(retry_key) };
+    let (_, answer) =
+        if is_read { target.send_to_leader(&request).await? } else { target.send(&request).await? };
+
     let succeeded = serde_json::from_slice::<TxnResponse<'_>>(&answer.body).map(|outcome| outcome.succeeded);
-    target.finish(&answer, Effect::Change, |answer| {
+    target.finish(&answer, request.effect(), |answer| {
         let outcome: TxnResponse<'_> = serde_json::from_slice(&answer.body)?;
         Ok(outcome.results.iter().map(OpFields::line).collect())
     })?;

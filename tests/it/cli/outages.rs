@@ -107,5 +107,6 @@ fn an_increment_is_repeated_and_counts_once() {
 fn a_missing_token_names_the_option_and_not_the_library() {
     let cluster = Cluster::start(1, 1, &[]);
     let (code, _, said) = run(&["transfer", "n", "--url", &cluster.nodes[0].url()], &[]);
-    assert!(code == 1 && said.contains("--token") && !said.contains("Builder"), "{code}: {said}");
+    assert!(code == 1 && said.contains("--token"), "{code}: {said}");
+    assert!(!said.contains("Builder") && !said.contains("Bearer"), "{said}");
 }

@@ -4,10 +4,9 @@
 use super::{Store, builder, in_both_modes, run, urls};
 
 mod page {
-    use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use quorate_client::{Cause, Client, EventKind, Op, Txn};
+    use quorate_client::{Cause, Client, Op, Txn};
 
     type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -24,21 +23,14 @@ mod page {
     }
 
     async fn configuration(store: &Client) -> Result<()> {
-        store.put("app/color", "red").await?;
-        let mut watch = store.watch_prefix("app/").initial().await?;
+        let config = store.mirror("app/").await?;
         store.put("app/users", 3).await?;
-        store.delete("app/color").await?;
+        config.sync().await?; // or it may not have that write yet
 
-        let mut config = BTreeMap::new();
-        // A program would loop for ever.
-        while !config.keys().eq(["app/users"]) {
-            for event in watch.poll().await? {
-                match event.value {
-                    Some(value) => config.insert(event.key, value),
-                    None => config.remove(&event.key),
-                };
-            }
-        }
+        // For each request. A value of the wrong type fails only its own reader.
+        let users = config.get("app/users")?.map_or(Ok(10), |entry| entry.value.parse::<u32>())?;
+        let is_current = config.age() < Duration::from_secs(30);
+        assert_eq!((users, is_current), (3, true));
         Ok(())
     }
 
@@ -64,17 +56,36 @@ mod page {
         Ok(())
     }
 
+    async fn register(store: &Client, key: &str, address: &str) -> Result<()> {
+        loop {
+            let error = match store.lease(Duration::from_secs(10)).await {
+                Ok(lease) => match store.put(key, address).lease(&lease).await {
+                    Ok(_) => lease.lost().await,
+                    Err(error) => error,
+                },
+                Err(error) => error,
+            };
+            if !error.is_transient() && !error.is(Cause::LeaseNotFound) {
+                return Err(error.into());
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    }
+
     async fn discovery(store: &Client) -> Result<()> {
-        let mut servers = store.watch_prefix("services/web/").initial().await?;
-
-        let lease = store.lease(Duration::from_secs(10)).await?;
-        store.put("services/web/a", "10.0.0.7:8080").lease(&lease).await?;
-        // A server would serve here, and register again when lease.lost() returns.
-        assert_eq!(servers.next().await?.kind, EventKind::Put);
-
-        lease.revoke().await?;
-        assert_eq!(servers.next().await?.kind, EventKind::Delete);
-        Ok(())
+        let servers = store.mirror("services/web/").await?;
+        let find = async {
+            let mut seen = 0;
+            while servers.list().is_empty() {
+                seen = servers.changed(seen).await?;
+            }
+            assert_eq!(servers.list()[0].value.parse(), Ok("10.0.0.7:8080"));
+            Ok(())
+        };
+        tokio::select! {
+            found = find => found,
+            failed = register(store, "services/web/a", "10.0.0.7:8080") => failed,
+        }
     }
 
     pub(super) async fn all(store: &Client) -> Result<()> {
@@ -83,6 +94,22 @@ mod page {
         backup(store).await?;
         election(store).await?;
         discovery(store).await
+    }
+
+    /// Keeps out a server that stays unlisted after its lease was lost.
+    pub(super) async fn register_again(store: &Client, revoke_all: impl Fn()) -> Result<()> {
+        let mut changes = store.watch("again").await?;
+        let lose_lease = async {
+            changes.next().await?;
+            revoke_all();
+            assert!(changes.next().await?.value.is_none());
+            assert!(changes.next().await?.value.is_some());
+            Ok(())
+        };
+        tokio::select! {
+            listed = lose_lease => listed,
+            failed = register(store, "again", "10.0.0.7:8080") => failed,
+        }
     }
 }
 
@@ -100,4 +127,15 @@ fn the_examples_of_the_page_run(cluster: Store) {
         assert!(source.contains(&code), "this file lacks\n{code}");
     }
     run(page::all(&builder(urls(&cluster)).build().unwrap())).unwrap();
+}
+
+#[test]
+fn a_server_of_the_recipe_registers_again() {
+    let cluster = Store::quorum();
+    let leader = &cluster.nodes[0];
+    let revoke = || {
+        let lease = leader.get("/read?key=again").unwrap().ok()["lease"].take();
+        leader.post("/lease/revoke", &serde_json::json!({"lease": lease})).unwrap().ok();
+    };
+    run(page::register_again(&builder(urls(&cluster)).build().unwrap(), revoke)).unwrap();
 }

@@ -16,7 +16,7 @@ use crate::support::{size, turns};
 in_both_modes!(a_counter_ends_exact, holders_of_a_lock_never_overlap, a_map_kept_by_a_watch_ends_equal);
 
 /// Runs `step` in a loop at each of `clients` clients, while the leader is killed between steps that succeed. Returns their number.
-fn under_kills(cluster: &mut Store, clients: usize, step: impl AsyncFn(&Client) + Sync) -> u64 {
+pub(super) fn under_kills(cluster: &mut Store, clients: usize, step: impl AsyncFn(&Client) + Sync) -> u64 {
     turns::take_a_core();
     let (urls, steps, is_over) = (urls(cluster), AtomicU64::new(0), AtomicBool::new(false));
     thread::scope(|scope| {

@@ -1,12 +1,15 @@
 //! The crate `quorate-client` against real clusters.
 
+mod balancer;
 mod calls;
 mod crowds;
 mod examples;
 mod failover;
 mod locks;
+mod mirrors;
 mod mixups;
 mod outages;
+mod reads;
 mod responses;
 mod runtimes;
 mod silence;

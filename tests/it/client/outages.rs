@@ -88,12 +88,11 @@ fn without_a_leader_the_response_of_a_follower_is_the_cause() {
 }
 
 #[test]
-fn a_wrong_token_names_the_way_to_give_one() {
-    let body = r#"{"error":"unauthorized","message":"the token is missing","node_id":"n"}"#;
-    let response = format!("HTTP/1.1 401 X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let (cluster, proxies) = (Cluster::start(1, 1, &[]), Proxies::new());
-    let url = proxies.rewriting(cluster.nodes[0].addr(), Arc::new(move |_, _| response.clone().into()));
-
-    let error = run(builder([url.to_string()]).build().unwrap().get("k").into_future()).unwrap_err();
-    assert!(error.is(Cause::Denied) && error.message().contains("Builder::token"), "{error}");
+fn a_missing_or_wrong_token_names_the_way_to_give_one() {
+    let cluster = Cluster::start(1, 1, &[("ALLOW_ANONYMOUS", "0")]);
+    for builder in [builder(urls(&cluster)), builder(urls(&cluster)).token("wrong")] {
+        let error = run(builder.build().unwrap().get("k").into_future()).unwrap_err();
+        assert!(error.is(Cause::Denied) && error.message().contains("Builder::token"), "{error}");
+        assert!(!error.message().contains("Bearer"), "{error}");
+    }
 }

@@ -10,7 +10,7 @@ use super::tunnel::Tunnel;
 use super::{HOUR, builder, run, within};
 use crate::support::processes::Cluster;
 
-fn runtime() -> Runtime {
+pub(super) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 

@@ -34,6 +34,7 @@ fn the_library_takes_new_tokens_and_certificates_from_their_files() {
         assert_eq!(get().await, Ok(None));
 
         assert!(store.put("app/a", 1).await.unwrap_err().is(Cause::Denied));
+        assert_eq!(store.mirror("app/").await.unwrap().list(), []);
         fs::write(&token, writer).unwrap();
         store.put("app/a", 1).await.unwrap();
         let mut watch = store.watch_prefix("app/").initial().await.unwrap();

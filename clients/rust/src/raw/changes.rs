@@ -91,6 +91,8 @@ pub struct Changes {
     round: Option<(runtime::Id, Mutex<BoxFuture<'static, Page>>)>,
     /// After a round that has failed, the last pause and its end.
     pause: Option<(Duration, Instant)>,
+    /// Its owner reports failures, so nodes are passed over without a notice.
+    pub(crate) is_quiet: bool,
 }
 
 impl Changes {
@@ -108,11 +110,27 @@ impl Changes {
             history_id: None,
             round: None,
             pause: None,
+            is_quiet: false,
         }
     }
 
     pub fn position(&self) -> Option<u64> {
         self.position
+    }
+
+    /// Whether it has delivered every change up to this version of this history.
+    pub(crate) fn has_reached(&self, version: u64, history_id: Option<&str>) -> bool {
+        self.position >= Some(version) && self.history_id.as_deref() == history_id
+    }
+
+    /// Gives up the round in flight, which loses no change. If the cluster has another history, the next round
+    /// is a listing, because a node that was left behind would go on responding to polls of the old one.
+    pub(crate) fn interrupt(&mut self, history_id: Option<&str>) {
+        self.round = None;
+        if self.history_id.as_deref() != history_id {
+            self.position = None;
+            self.start = Start::Listing(0);
+        }
     }
 
     /// Goes on after this version instead of that of its listing.
@@ -124,30 +142,38 @@ impl Changes {
     /// a mistake.
     pub async fn next(&mut self) -> Result<Vec<Change>> {
         loop {
-            if let Some((_, end)) = self.pause {
-                sleep_until(end).await;
-            }
-            match self.round().await {
+            let was_working = self.pause.is_none();
+            match self.paced_round(Duration::MAX).await {
                 Err(failure) if failure.is_transient() && self.position.is_some() => {
-                    if self.pause.is_none() {
+                    if was_working {
                         self.nodes.notify(&format!("{failure}\nTrying again until a node responds"));
                     }
-                    let pause = self.pause.map_or(RETRY_PAUSES.0, |(last, _)| RETRY_PAUSES.1.min(last * 2));
-                    self.pause = Some((pause, Instant::now() + pause));
                 }
                 changes => return changes,
             }
         }
     }
 
-    /// Asks each node once.
-    pub(crate) async fn round(&mut self) -> Result<Vec<Change>> {
+    /// A round that pauses first if the last one has failed.
+    pub(crate) async fn paced_round(&mut self, wait_max: Duration) -> Result<Vec<Change>> {
+        if let Some((_, end)) = self.pause {
+            sleep_until(end).await;
+        }
+        self.round(wait_max).await.inspect_err(|_| {
+            let pause = self.pause.map_or(RETRY_PAUSES.0, |(last, _)| RETRY_PAUSES.1.min(last * 2));
+            self.pause = Some((pause, Instant::now() + pause));
+        })
+    }
+
+    /// Asks each node once. A poll waits `wait_max` for a change at most.
+    pub(crate) async fn round(&mut self, wait_max: Duration) -> Result<Vec<Change>> {
         let runtime = Handle::current().id();
         self.round.take_if(|(driver, _)| *driver != runtime);
         let (_, round) = self.round.get_or_insert_with(|| {
             let may_list = self.known.is_some() && self.position >= Some(self.listed_at);
             let source = Source {
-                nodes: self.nodes.quiet(self.pause.is_some()),
+                nodes: self.nodes.quiet(self.is_quiet || self.pause.is_some()),
+                wait_max: wait_max.min(WAIT_MAX),
                 filter: self.filter.clone(),
                 may_skip: self.is_accepted && !may_list,
             };
@@ -248,6 +274,7 @@ impl Page {
 /// Where a round gets its page.
 struct Source {
     nodes: Nodes,
+    wait_max: Duration,
     filter: QueryParams,
     /// The watch goes on past versions that are purged, if they changed none of its keys.
     may_skip: bool,
@@ -257,7 +284,7 @@ impl Source {
     async fn poll(self, position: Option<u64>, history_id: Option<String>, may_list: bool) -> Result<Page> {
         let wait = match position {
             // The response must come before the timeout of the request.
-            Some(_) => (self.nodes.transport.timeout / 2).min(WAIT_MAX),
+            Some(_) => (self.nodes.transport.timeout / 2).min(self.wait_max),
             // If the node were lost during this wait, the next one would begin later, and skip changes.
             None => Duration::ZERO,
         };

@@ -19,7 +19,7 @@ pub(super) const MAY_BE_MADE: &str =
 pub struct Response {
     pub status: u16,
     pub body: Bytes,
-    /// The history that the versions of a listing or a watch belong to.
+    /// The history that the versions of a listing, a watch or a barrier belong to.
     pub(crate) history_id: Option<String>,
     /// Where a redirect leads.
     pub(super) location: Option<String>,
@@ -35,6 +35,7 @@ struct ErrorBody {
     leader_peer: Option<String>,
     cluster_id: Option<String>,
     version: Option<u64>,
+    store_version: Option<u64>,
 }
 
 impl Response {
@@ -110,6 +111,11 @@ impl Response {
         matches!(self.status, 408 | 500 | 503 | 504)
     }
 
+    /// For the read of a missing key, a version that covers its delete.
+    pub(crate) fn store_version(&self) -> Option<u64> {
+        self.error_body()?.store_version
+    }
+
     pub(super) fn cluster_id(&self) -> Option<String> {
         self.error_body()?.cluster_id
     }
@@ -140,6 +146,10 @@ impl Response {
             },
         };
         if self.status == 401 {
+            // The user of a client sends no headers.
+            if let Some((problem, advice)) = message.split_once(": send `authorization") {
+                message = format!("{problem}{}", advice.split_once('`').unwrap_or_default().1);
+            }
             message += "\nHere: give it to Builder::token, or set QUORATE_TOKEN or QUORATE_TOKEN_FILE";
         }
         let (code, version) =

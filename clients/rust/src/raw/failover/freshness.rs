@@ -13,7 +13,6 @@ use super::{Attempts, Node, Nodes};
 use crate::client::barrier;
 use crate::error::Result;
 use crate::raw::{BaseUrl, Effect, NodeRequest, QueryParams, Transport};
-use crate::read::first_key;
 
 /// The silence from which a node counts as frozen.
 const FROZEN: Duration = Duration::from_secs(2);
@@ -81,7 +80,9 @@ impl<'a> Freshness<'a> {
         let version = response.version(Effect::Read)?;
 
         // A small listing, which any token that may read below the prefix can use to wait for a version.
-        let query = first_key(self.prefix)
+        let query = QueryParams::default()
+            .with("prefix", Some(self.prefix))
+            .with("limit", Some(1))
             .with("keys_only", Some(true))
             .with("min_version", Some(version))
             .with("consistency", Some("local"));

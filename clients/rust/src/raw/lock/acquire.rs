@@ -204,7 +204,7 @@ impl Contender {
             tokio::select! {
                 // On a slow link, a renewal is always due.
                 biased;
-                changes = changes.round() => match changes {
+                changes = changes.round(Duration::MAX) => match changes {
                     Ok(changes) if changes.iter().any(|change| change.event == "delete") => return,
                     Ok(_) => {}
                     Err(_) => return sleep(LONG_PAUSE.min(self.ttl / 3)).await,

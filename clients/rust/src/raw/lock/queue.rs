@@ -10,7 +10,7 @@ use super::Moment;
 use super::requests::{Creation, send, transact};
 use crate::raw::{Attempts, Effect, NodeRequest, Nodes, OrderedMap, QueryParams, millis};
 use crate::read::Listing;
-use crate::{Cause, Compare, Entry, Error, Op, Result, Txn};
+use crate::{Cause, Compare, Error, Op, Result, Txn};
 
 /// Nodes let clients write below `_quorate/probe/`, and leave those keys out of listings and watches.
 pub const QUEUE_PREFIX: &str = "_quorate/probe/lock/";
@@ -122,7 +122,7 @@ impl Queue {
         let listed =
             send(&self.nodes, &NodeRequest::Get { path: "/data", query }, &mut Attempts::default()).await;
         let Some(response) = self.unless_rejected(listed).await? else { return Ok(None) };
-        let Listing::<Entry> { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
+        let Listing { version, data: OrderedMap(data) } = response.parse(Effect::Read)?;
         // Another `#` belongs to the name of another lock.
         let is_rival = |key: &str| {
             key != self.ticket && key.strip_prefix(&self.prefix).is_some_and(|id| !id.contains('#'))

@@ -23,7 +23,7 @@ pub(super) async fn send(
 pub(super) async fn transact(nodes: &Nodes, txn: Txn, attempts: &mut Attempts) -> Result<TxnResult> {
     let retry = if txn.is_read_only() { Retry::ReadOnly } else { Retry::Conditional };
     let request = NodeRequest::post("/txn", QueryParams::default(), &txn.into_body()?)?.retried(retry);
-    TxnResult::of(send(nodes, &request, attempts).await)
+    TxnResult::of(send(nodes, &request, attempts).await, request.effect())
 }
 
 /// A request that creates a key. It is repeated until its outcome is known, since a late copy would otherwise leave a key that nobody owns.
