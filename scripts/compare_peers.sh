@@ -6,13 +6,14 @@
 #   scripts/compare_peers.sh page --rows elections --against BINARY   one section, and another build's figures
 #   scripts/compare_peers.sh page --rows disks --peers quorate,valkey   the default write, and Valkey's WAITAOF
 #   scripts/compare_peers.sh page --rows programs    the client libraries and the command: about five minutes
-#   scripts/compare_peers.sh page --peers quorate,raft       neither Valkey nor etcd, so neither is installed
+#   scripts/compare_peers.sh page --rows mirrors,defaults   mirrors and Redis's caches; Python's defaults and etcd
+#   scripts/compare_peers.sh page --peers quorate,raft       no other system, so none is installed
 #   scripts/measure.sh page --help                   builds the measuring program, and lists all its options
 #
-# Installs the systems that are to be measured and are missing. Valkey (with micromamba) and the etcd of Debian
-# unstable go into the target directory. If that etcd does not run here, the system's is installed with apt-get,
-# without letting its service start, and stays installed. VALKEY_BIN and ETCD_BIN name other servers.
-# The Python client and redis-py go into a venv in the target directory, unless PYTHON_BIN names a Python with both.
+# Installs the systems that are to be measured and are missing. Valkey and Redis (with micromamba) and the etcd of
+# Debian unstable go into the target directory. If that etcd does not run here, the system's is installed with apt-get,
+# without letting its service start, and stays installed. VALKEY_BIN, REDIS_BIN and ETCD_BIN name other servers.
+# The Python client and its peers go into a venv in the target directory, unless PYTHON_BIN names a Python with them.
 # Builds, measures on loopback alone, prints tables, and leaves no process behind. docs/bench.md has the method.
 set -euo pipefail
 # shellcheck source=scripts/lib/help.sh
@@ -53,18 +54,20 @@ install() {
     echo "installed, and its service not started: $* (apt-get purge removes it)" >&2
 }
 
-valkey_version=9.1.0
-valkey=${CARGO_TARGET_DIR:-target}/valkey
-if wants --peers valkey "$@" && [ -z "${VALKEY_BIN:-}" ] &&
-    [[ $("$valkey/bin/valkey-server" --version 2>/dev/null) != *"v=$valkey_version "* ]]; then
-    if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$(realpath --canonicalize-missing "$valkey")" \
-            --channel conda-forge "valkey-server=$valkey_version"
-    else
-        echo "Valkey is missing: install micromamba, or set VALKEY_BIN" >&2
+# from_conda_forge NAME VERSION: installs NAME-server in the target directory, unless that has it.
+from_conda_forge() {
+    local prefix=${CARGO_TARGET_DIR:-target}/$1
+    [[ $("$prefix/bin/$1-server" --version 2>/dev/null) != *"v=$2 "* ]] || return 0
+    if ! command -v micromamba >/dev/null; then
+        echo "$1-server is missing: install micromamba, or set ${1^^}_BIN" >&2
         exit 2
     fi
-fi
+    micromamba create --quiet --yes --prefix "$(realpath --canonicalize-missing "$prefix")" \
+        --channel conda-forge "$1-server=$2"
+}
+
+if wants --peers valkey "$@" && [ -z "${VALKEY_BIN:-}" ]; then from_conda_forge valkey 9.1.0; fi
+if wants --peers redis "$@" && [ -z "${REDIS_BIN:-}" ]; then from_conda_forge redis 8.8.0; fi
 
 # unpack_etcd DIRECTORY: unpacks the etcd of Debian unstable there, from this system's mirror, with package lists of its own.
 unpack_etcd() (
@@ -92,11 +95,13 @@ if wants --peers etcd "$@" && [ ! -x "$etcd/usr/bin/etcd" ] && [ -z "${ETCD_BIN:
     (install etcd-server etcd-client)
 fi
 
-if wants --rows programs "$@" && [ -z "${PYTHON_BIN:-}" ]; then
+if { wants --rows programs "$@" || wants --rows mirrors "$@" || wants --rows defaults "$@"; } && [ -z "${PYTHON_BIN:-}" ]; then
     venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/programs")
     [ -x "$venv/bin/pip" ] || python3 -m venv "$venv"
-    # pip installs a directory anew each time, so the client is that of the checkout.
-    "$venv/bin/pip" install --quiet --disable-pip-version-check ./clients/python redis==8.2.1 hiredis==3.5.0
+    # pip installs a directory anew each time, so the client is that of the checkout. etcd-sdk-python imports
+    # protobuf without requiring it.
+    "$venv/bin/pip" install --quiet --disable-pip-version-check ./clients/python redis==8.2.1 hiredis==3.5.0 \
+        etcd-sdk-python==0.0.7 grpcio==1.86.1 protobuf==7.37.1
     export PYTHON_BIN=$venv/bin/python
 fi
 exec scripts/measure.sh "$@"

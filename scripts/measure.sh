@@ -18,6 +18,8 @@ fi
 
 valkey=${CARGO_TARGET_DIR:-target}/valkey/bin/valkey-server
 if [ -x "$valkey" ]; then export VALKEY_BIN=${VALKEY_BIN:-$valkey}; fi
+redis=${CARGO_TARGET_DIR:-target}/redis/bin/redis-server
+if [ -x "$redis" ]; then export REDIS_BIN=${REDIS_BIN:-$redis}; fi
 etcd=${CARGO_TARGET_DIR:-target}/etcd/usr/bin/etcd
 if "$etcd" --version &>/dev/null; then
     # One on the PATH may be newer.

@@ -75,7 +75,7 @@ enum Mode {
 struct Args {
     mode: Mode,
     /// Systems to measure, where a row has them
-    #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,raft,etcd-grpc")]
+    #[arg(long, value_delimiter = ',', default_value = "quorate,valkey,redis,raft,etcd-grpc")]
     peers: Vec<Peer>,
     /// The sections to measure; all unless given. --list names them
     #[arg(long, value_delimiter = ',')]
@@ -86,7 +86,7 @@ struct Args {
     /// Page: the number of keys whose memory is measured
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// How often everything is measured (page: 7, but at most 3 for programs, and 2 for memory and predictions)
+    /// How often everything is measured (page: 7, but at most 3 for programs, mirrors and defaults, and 2 for memory and predictions)
     #[arg(long, default_value_t = 3, default_value_if("mode", "page", "7"))]
     repetitions: usize,
     /// Page: the measured time of each run
@@ -107,10 +107,13 @@ struct Args {
     /// The Valkey server, with valkey-cli in the same directory
     #[arg(long, env = "VALKEY_BIN", default_value = "valkey-server")]
     valkey: PathBuf,
+    /// The Redis server, for the section mirrors
+    #[arg(long, env = "REDIS_BIN", default_value = "redis-server")]
+    redis: PathBuf,
     /// The etcd server, with etcdctl in the same directory
     #[arg(long, env = "ETCD_BIN", default_value = "etcd")]
     etcd: PathBuf,
-    /// Page: a Python that has the client of this project, redis and hiredis
+    /// Page: a Python that has the client of this project, redis, hiredis and etcd-sdk-python
     #[arg(long, env = "PYTHON_BIN", default_value = "python3")]
     python: PathBuf,
     /// A second binary of this project: both are measured in turn. Its figures are only printed
@@ -225,6 +228,7 @@ fn programs(args: &Args) -> Result<Programs, String> {
     Ok(Programs {
         quorate: args.quorate.clone().unwrap_or_else(|| folder.join("../quorate")),
         valkey: args.valkey.clone(),
+        redis: args.redis.clone(),
         etcd: args.etcd.clone(),
         etcd_flags: &[],
         python: args.python.clone(),
@@ -402,7 +406,8 @@ fn describe_machine(programs: &Programs, peers: &[Peer]) -> String {
     let mut parts = vec![format!("{} × {}", cores.unwrap_or(0), processor.unwrap_or_else(unknown))];
     parts.extend(memory_bytes.map(|bytes| format!("{:.0} GB", bytes as f64 / 1e9)));
     parts.push(kernel.unwrap_or_else(unknown));
-    let others = [("Valkey", Peer::Valkey), ("etcd", Peer::Etcd), ("etcd", Peer::EtcdGrpc)];
+    let others =
+        [("Valkey", Peer::Valkey), ("Redis", Peer::Redis), ("etcd", Peer::Etcd), ("etcd", Peer::EtcdGrpc)];
     for (name, peer) in others.into_iter().filter(|(_, peer)| peers.contains(peer)) {
         parts.extend(programs.version(peer).map(|version| format!("{name} {version}")));
     }
@@ -424,7 +429,7 @@ mod tests {
         assert_eq!(page.peers, [Peer::Valkey, Peer::EtcdGrpc]);
         let page =
             Args::try_parse_from(["measure", "page", "--against", "old", "--markdown", "a.md"]).unwrap();
-        assert_eq!(page.peers, [Peer::Quorate, Peer::Valkey, Peer::Raft, Peer::EtcdGrpc]);
+        assert_eq!(page.peers, [Peer::Quorate, Peer::Valkey, Peer::Redis, Peer::Raft, Peer::EtcdGrpc]);
         assert_eq!(other_build(&page).unwrap().peers, [Peer::Quorate, Peer::Raft]);
     }
 

@@ -14,7 +14,7 @@ use crate::peers::{self, Peer, Programs};
 use crate::report::{self, Line, by_system, with_spread};
 use crate::rows::{self, Disks, Row, Work};
 use crate::scale::{self, Footprint};
-use crate::{Args, OTHER_BUILD, Section, crowds, failover, rolling, truth, watches};
+use crate::{Args, OTHER_BUILD, Section, crowds, failover, programs, rolling, truth, watches};
 
 /// Runs of crowds, memory and predictions, at most. They take long, and need no pairs.
 const LONG_RUNS_MAX: usize = 2;
@@ -22,13 +22,15 @@ const LONG_RUNS_MAX: usize = 2;
 const CHART: &str = "latency.svg";
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 13] = [
+const SECTIONS: [(&str, Section); 15] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::QUORUM)),
     ("disks", |args, _| compare(args, rows::DISKS)),
     ("raft mode", |args, _| compare(args, rows::RAFT)),
-    ("programs", crate::programs::section),
+    ("programs", |args, _| programs::section(args, &programs::rows::all())),
+    ("mirrors", |args, _| programs::section(args, &programs::rows::mirrors())),
+    ("defaults", |args, _| programs::section(args, &programs::rows::defaults())),
     ("elections", |args, programs| failover::table(programs, &args.peers, args.repetitions * 3 / 2)),
     ("rolling restart", |args, programs| rolling::table(programs, args.repetitions)),
     ("crowds", |args, programs| crowds::table(programs, &args.peers, args.repetitions.min(LONG_RUNS_MAX))),
@@ -39,7 +41,8 @@ const SECTIONS: [(&str, Section); 13] = [
 ];
 /// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
 /// with the other systems.
-const NOT_REPEATED: [&str; 5] = ["setup", "quorum mode", "disks", "raft mode", "programs"];
+const NOT_REPEATED: [&str; 7] =
+    ["setup", "quorum mode", "disks", "raft mode", "programs", "mirrors", "defaults"];
 
 /// Prints all sections, and writes them into the file of `--markdown`.
 pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {

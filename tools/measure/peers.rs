@@ -36,6 +36,8 @@ pub(super) enum Peer {
     Quorate,
     /// Valkey with replicas: `SET`, and `WAIT` or `WAITAOF`.
     Valkey,
+    /// Redis in the place of Valkey, which redis-py's client-side cache rejects.
+    Redis,
     /// This project in raft mode: on the disks of a majority.
     Raft,
     /// etcd through its JSON gateway.
@@ -66,6 +68,7 @@ impl Display for Peer {
         to.pad(match self {
             Peer::Quorate => "quorate",
             Peer::Valkey => "valkey",
+            Peer::Redis => "redis",
             Peer::Raft => "raft",
             Peer::Etcd => "etcd",
             Peer::EtcdGrpc => "etcd-grpc",
@@ -78,6 +81,7 @@ impl Display for Peer {
 pub(super) struct Programs {
     pub quorate: PathBuf,
     pub valkey: PathBuf,
+    pub redis: PathBuf,
     pub etcd: PathBuf,
     pub etcd_flags: &'static [&'static str],
     pub python: PathBuf,
@@ -92,6 +96,7 @@ impl Programs {
         match peer {
             Peer::Quorate | Peer::Raft => &self.quorate,
             Peer::Valkey => &self.valkey,
+            Peer::Redis => &self.redis,
             Peer::Etcd | Peer::EtcdGrpc => &self.etcd,
         }
     }
@@ -150,7 +155,7 @@ impl Cluster {
                     command.env("DATA_DIR", data);
                     quorate(&mut command, nth, address.port(), &followers, work, programs);
                 }
-                Peer::Valkey => {
+                Peer::Valkey | Peer::Redis => {
                     valkey(command.arg(programs.of(peer)), nth, address.port(), leader.port());
                     if work.disks != Disks::None {
                         std::fs::create_dir_all(&directory)
@@ -357,7 +362,7 @@ fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
 /// Whether a node answers and, if it is Valkey or a member of a raft cluster, knows that many others.
 fn is_ready(peer: Peer, address: SocketAddr, others: usize) -> bool {
     match peer {
-        Peer::Valkey => {
+        Peer::Valkey | Peer::Redis => {
             let info = ask(address, "INFO replication persistence\r\nQUIT\r\n").unwrap_or_default();
             // A replica begins its append-only file with a rewrite, and confirms no sync until that has ended.
             if info.contains("aof_rewrite_in_progress:1") || info.contains("aof_rewrite_scheduled:1") {

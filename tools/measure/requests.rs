@@ -27,7 +27,7 @@ pub(super) fn load(peer: Peer, work: &Work, addresses: &[SocketAddr]) -> Result<
     let workload = Workload::new(work.keys, work.value_bytes, 1, 1);
     let host = addresses.first().ok_or("there is nobody to ask")?.to_string();
     let (request, read_answer): (RequestTemplate, ResponseReader) = match peer {
-        Peer::Valkey => valkey_write(work, &workload),
+        Peer::Valkey | Peer::Redis => valkey_write(work, &workload),
         Peer::Etcd => etcd(work, &workload, &host),
         Peer::EtcdGrpc => return Err("this measurement has no gRPC client".to_owned()),
         _ => (quorate(work, &workload, &host), Box::new(|bytes| quorate_answer(bytes, BODY_BYTES_MAX))),

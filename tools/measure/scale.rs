@@ -129,7 +129,7 @@ fn write_rounds(peer: Peer, work: &Work, leader: SocketAddr, rounds: u64) -> Res
         firsts.skip(filler).step_by(FILLERS).try_for_each(|first| {
             let keys = first..(first + KEYS_AT_ONCE).min(work.keys);
             let is_written = || match peer {
-                Peer::Valkey => ask(leader, &requests::set_all(work, keys.clone()))
+                Peer::Valkey | Peer::Redis => ask(leader, &requests::set_all(work, keys.clone()))
                     .is_ok_and(|response| response.starts_with("+OK")),
                 _ => is_acknowledged(leader, &requests::write_all(peer, work, keys.clone())),
             };

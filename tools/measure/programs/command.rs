@@ -204,7 +204,7 @@ fn client(target: &Target, arguments: &[&str]) -> Command {
     let server = target.programs.of(target.peer);
     let (program, options): (PathBuf, _) = match target.peer {
         Peer::Quorate | Peer::Raft => (server.to_owned(), Vec::new()),
-        Peer::Valkey => {
+        Peer::Valkey | Peer::Redis => {
             (server.with_file_name("valkey-cli"), vec!["-p".to_owned(), leader.port().to_string()])
         }
         Peer::Etcd | Peer::EtcdGrpc => (

@@ -1,13 +1,14 @@
-//! What programs get: calls of the client libraries and the command, compared with the clients of Valkey and
-//! etcd.
+//! What programs get: calls of the client libraries and the command, compared with the clients of Valkey,
+//! Redis and etcd.
 //!
 //! Every call checks its result, so that a failure cannot look fast. Starting and filling a cluster takes
 //! longer than most rows do, so consecutive rows with the same keys share one, which is idle during the other
 //! system's turn.
 
 mod command;
-mod rows;
+pub(super) mod rows;
 mod rust;
+mod rust_mirror;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use quorate::bench::report::numbers::{figure as number, spread};
 use quorate::bench::report::table::markdown;
 use serde::{Deserialize, Serialize};
 
-use self::rows::{Call, Case, Feature};
+use self::rows::{Call, Case, Feature, Mirrored};
 use crate::peers::{self, Cluster, Peer, Programs};
 use crate::report::{self, Line};
 use crate::rows::{BASE, Figures, Row, Work};
@@ -54,10 +55,9 @@ impl Target<'_> {
 }
 
 /// Measures every row, and returns the table.
-pub(super) fn section(args: &Args, _: &Programs) -> Result<String, String> {
+pub(super) fn section(args: &Args, rows: &[Row<Case>]) -> Result<String, String> {
     let args = &Args { repetitions: args.repetitions.min(RUNS_MAX), ..args.clone() };
     let mut clusters = Clusters::default();
-    let rows = &rows::all();
     let (lines, failed) =
         crate::measure_all(args, rows, |peer, case, programs| clusters.measure(peer, case, programs))?;
 
@@ -98,7 +98,11 @@ impl Clusters {
 
         let before = Clocks::read(&cluster)?;
         let per_second = match case.call {
-            Call::Python(feature) => run_python(feature, &target),
+            Call::Python(feature) => run_python("features", feature, &target),
+            Call::PythonMirror(call) => run_python("mirror", call, &target),
+            Call::AsyncioMirror(call) => run_python("asyncio_mirror", call, &target),
+            Call::PythonDefault(call) => run_python("defaults", call, &target),
+            Call::RustMirror(call) => rust_mirror::per_second(call, &target),
             Call::Rust(feature) => rust::per_second(feature, &target),
             Call::Command(call) => command::per_second(call, &target),
         }?;
@@ -164,11 +168,12 @@ fn document() -> Vec<Record> {
     (0..LARGE_BYTES / 63).map(record).collect()
 }
 
-/// Lets `python.py` time a call. Returns the calls per second.
-fn run_python(feature: Feature, target: &Target) -> Result<f64, String> {
+/// Lets `python.py` time a call of one of its suites. Returns the calls per second.
+fn run_python(suite: &str, call: impl Serialize, target: &Target) -> Result<f64, String> {
     let settings = serde_json::json!({
         "system": target.peer.to_string(),
-        "call": feature,
+        "suite": suite,
+        "call": call,
         "port": target.cluster.leader.port(),
         "copies": target.copies(),
         "prefix": KEY_PREFIX,
@@ -197,12 +202,13 @@ fn table(rows: &[Row<Case>], ours: &[Line], theirs: &[Line]) -> String {
         Some(format!("{}: {speed}{}", time_per_call(&report::of_one(ours, row.title, own)), pairs.mark))
     };
 
-    let interfaces = ["Python", "Rust", "command"];
+    let mut interfaces = vec!["Python", "asyncio", "Rust", "command"];
+    interfaces.retain(|interface| rows.iter().any(|row| row.work.interface() == *interface));
     let mut table = vec![["work", "the peer's"].iter().chain(&interfaces).map(ToString::to_string).collect()];
     for calls in rows.chunk_by(|one, other| one.work.work == other.work.work) {
         let mut cells = vec![calls[0].work.work.to_owned(), calls[0].work.counterpart.to_owned()];
-        cells.extend(interfaces.map(|interface| {
-            calls.iter().find(|row| row.work.interface() == interface).and_then(cell).unwrap_or_default()
+        cells.extend(interfaces.iter().map(|interface| {
+            calls.iter().find(|row| row.work.interface() == *interface).and_then(cell).unwrap_or_default()
         }));
         table.push(cells);
     }
@@ -212,6 +218,7 @@ fn table(rows: &[Row<Case>], ours: &[Line], theirs: &[Line]) -> String {
 /// The median of these runs, with its unit.
 fn time_per_call(runs: &[&Figures]) -> String {
     match spread(runs.iter().map(|figures| 1e6 / figures.per_second)) {
+        Some([us, ..]) if us < 1.0 => format!("{} ns", number(us * 1000.0)),
         Some([us, ..]) if us < 1000.0 => format!("{} µs", number(us)),
         Some([us, ..]) => format!("{} ms", number(us / 1000.0)),
         None => "–".to_owned(),

@@ -1,4 +1,4 @@
-"""Times one call of the Python client, or its counterpart in redis-py, and prints the calls per second.
+"""Times one call of the Python client, or its counterpart at a peer, and prints the calls per second.
 
 The only argument is `Settings` as JSON. Each call returns whether its result was right.
 """
@@ -15,6 +15,7 @@ from typing import Any
 
 import redis
 import redis.asyncio
+import redis.cache
 import redis.utils
 
 import quorate
@@ -23,6 +24,7 @@ HOST = "127.0.0.1"
 KEY = "python"
 SCAN_COUNT = 1000
 WAIT_MS = 1000
+GET_MANY_KEYS = [f"many/{nth}" for nth in range(64)]
 
 Call = Callable[[], bool]
 
@@ -30,6 +32,7 @@ Call = Callable[[], bool]
 @dataclass(frozen=True)
 class Settings:
     system: str
+    suite: str
     call: str
     port: int
     # The replicas that a write to Valkey waits for.
@@ -56,6 +59,19 @@ class Settings:
     def batch_keys(self) -> list[str]:
         return [f"transaction/{nth}" for nth in range(self.batch)]
 
+    def stored_keys(self) -> list[str]:
+        """The keys that the store has, in a random order."""
+        digits = len(str(self.keys - 1))
+        return random.sample([f"{self.prefix}{nth:0{digits}}" for nth in range(self.keys)], self.keys)
+
+    @property
+    def changed_key(self) -> str:
+        return f"{self.prefix}changed"
+
+
+def has(entry: quorate.Entry | None, expected: object) -> bool:
+    return entry is not None and entry.value == expected
+
 
 def quorate_calls(settings: Settings) -> dict[str, Call]:
     store = quorate.Client(settings.url, consistency="session")
@@ -71,9 +87,6 @@ def quorate_calls(settings: Settings) -> dict[str, Call]:
     last_version = store.put(KEY, value)
     events = store.watch(KEY)
     counts = itertools.count(store.increment("counter").value + 1)
-
-    def has(entry: quorate.Entry | None, expected: object) -> bool:
-        return entry is not None and entry.value == expected
 
     def is_new(version: int) -> bool:
         nonlocal last_version
@@ -110,6 +123,18 @@ def quorate_calls(settings: Settings) -> dict[str, Call]:
         "transaction": transaction,
         "list": list_all,
     }
+
+
+def scan(store: Any, prefix: str) -> dict[bytes, bytes]:
+    """Reads all keys with a prefix from Valkey or Redis."""
+    entries: dict[bytes, bytes] = {}
+    cursor = 0
+    while True:
+        cursor, keys = store.scan(cursor, match=f"{prefix}*", count=SCAN_COUNT)
+        if keys:
+            entries.update(zip(keys, store.mget(keys), strict=True))
+        if cursor == 0:
+            return entries
 
 
 def valkey_calls(settings: Settings) -> dict[str, Call]:
@@ -162,14 +187,8 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
         return all(pipeline.execute()) and is_replicated()
 
     def list_all() -> bool:
-        entries: dict[bytes, bytes] = {}
-        cursor = 0
-        while True:
-            cursor, keys = store.scan(cursor, match=f"{settings.prefix}*", count=SCAN_COUNT)
-            if keys:
-                entries.update(zip(keys, store.mget(keys), strict=True))
-            if cursor == 0:
-                return len(entries) == settings.keys and entries.popitem()[1] == value
+        entries = scan(store, settings.prefix)
+        return len(entries) == settings.keys and entries.popitem()[1] == value
 
     return {
         "get": lambda: store.get(KEY) == value,
@@ -190,6 +209,143 @@ def valkey_calls(settings: Settings) -> dict[str, Call]:
         "transaction": transaction,
         "list": list_all,
     }
+
+
+def raft_calls(settings: Settings) -> dict[str, Call]:
+    store = quorate.Client(settings.url)
+    value = settings.value
+    store.txn(then=[quorate.Put(key, value) for key in [KEY, *GET_MANY_KEYS]])
+
+    def lock() -> bool:
+        with store.lock("lock") as held:
+            return held.owned()
+
+    def get_many() -> bool:
+        entries = store.get_many(GET_MANY_KEYS)
+        return len(entries) == len(GET_MANY_KEYS) and all(has(entry, value) for entry in entries)
+
+    return {
+        "get": lambda: has(store.get(KEY), value),
+        "put": lambda: store.put(KEY, value) > 0,
+        "lock": lock,
+        "get_many": get_many,
+    }
+
+
+def etcd_calls(settings: Settings) -> dict[str, Call]:
+    # Only these rows need it.
+    import pyetcd  # type: ignore[import-not-found]
+
+    store = pyetcd.client(HOST, settings.port)
+    value = settings.value.encode()
+    for key in [KEY, *GET_MANY_KEYS]:
+        store.put(key, value)
+
+    def lock() -> bool:
+        held = store.lock("lock")
+        return bool(held.acquire() and held.release())
+
+    def get_many() -> bool:
+        _, ranges = store.transaction([], [store.transactions.get(key) for key in GET_MANY_KEYS], [])
+        return len(ranges) == len(GET_MANY_KEYS) and all(found == value for [(found, _)] in ranges)
+
+    return {
+        "get": lambda: store.get(KEY)[0] == value,
+        "put": lambda: store.put(KEY, value).header.revision > 0,
+        "lock": lock,
+        "get_many": get_many,
+    }
+
+
+def measure_mirror(settings: Settings) -> float:
+    keys = itertools.cycle(settings.stored_keys())
+    numbers = itertools.count()
+    seen = 0
+
+    def load() -> bool:
+        with store.mirror(settings.prefix) as loaded:
+            return has(loaded.get(next(keys)), settings.value)
+
+    def change() -> bool:
+        nonlocal seen
+        number = next(numbers)
+        writer.put(settings.changed_key, number)
+        while not has(mirror.get(settings.changed_key), number):
+            seen = mirror.changed(seen)
+        return True
+
+    with quorate.Client(settings.url) as store, quorate.Client(settings.url) as writer:
+        writer.delete(settings.changed_key)
+        if settings.call == "load":
+            return measure(load, settings)
+
+        with store.mirror(settings.prefix) as mirror:
+            calls = {"get": lambda: has(mirror.get(next(keys)), settings.value), "change": change}
+            return measure(calls[settings.call], settings)
+
+
+async def measure_asyncio_mirror(settings: Settings) -> float:
+    keys = itertools.cycle(settings.stored_keys())
+    numbers = itertools.count()
+    seen = 0
+
+    async def load() -> bool:
+        async with store.mirror(settings.prefix) as loaded:
+            return has(loaded.get(next(keys)), settings.value)
+
+    async def change() -> bool:
+        nonlocal seen
+        number = next(numbers)
+        await writer.put(settings.changed_key, number)
+        while not has(mirror.get(settings.changed_key), number):
+            seen = await mirror.changed(seen)
+        return True
+
+    async with quorate.AsyncClient(settings.url) as store, quorate.AsyncClient(settings.url) as writer:
+        await writer.delete(settings.changed_key)
+        if settings.call == "load":
+            return await measure_in_tasks(load, 1, settings)
+
+        async with store.mirror(settings.prefix) as mirror:
+            if settings.call == "change":
+                return await measure_in_tasks(change, 1, settings)
+            return measure(lambda: has(mirror.get(next(keys)), settings.value), settings)
+
+
+def measure_redis_cache(settings: Settings) -> float:
+    keys = itertools.cycle(settings.stored_keys())
+    numbers = itertools.count()
+    value = settings.value.encode()
+
+    store: Any = redis.Redis(HOST, settings.port)
+    store.delete(settings.changed_key)
+    if settings.call == "load":
+        return measure(lambda: scan(store, settings.prefix)[next(keys).encode()] == value, settings)
+
+    cache_config = redis.cache.CacheConfig(max_size=settings.keys + 1)
+    cached: Any = redis.Redis(HOST, settings.port, protocol=3, cache_config=cache_config)
+    for key in itertools.islice(keys, settings.keys):
+        cached.get(key)
+    if cached.get_cache().size != settings.keys:
+        sys.exit("the cache lacks keys")
+
+    def change() -> bool:
+        number = b"%d" % next(numbers)
+        pipeline = store.pipeline(transaction=False).set(settings.changed_key, number)
+        _, copies = pipeline.wait(settings.copies, WAIT_MS).execute()
+        # It has no call that waits for a change.
+        while cached.get(settings.changed_key) != number:
+            pass
+        return bool(copies >= settings.copies)
+
+    calls = {"get": lambda: cached.get(next(keys)) == value, "change": change}
+    return measure(calls[settings.call], settings)
+
+
+def measure(call: Call, settings: Settings) -> float:
+    """Returns the calls per second after a warm-up."""
+    repeat(call, settings.warm_up_s)
+    return repeat(call, settings.measured_s)
 
 
 def repeat(call: Call, seconds: float) -> float:
@@ -219,11 +375,12 @@ async def repeat_in_tasks(call: Callable[[], Awaitable[bool]], tasks: int, secon
     return calls / (time.perf_counter() - start)
 
 
-async def get_in_tasks(settings: Settings) -> float:
-    async def measure(call: Callable[[], Awaitable[bool]]) -> float:
-        await repeat_in_tasks(call, settings.tasks, settings.warm_up_s)
-        return await repeat_in_tasks(call, settings.tasks, settings.measured_s)
+async def measure_in_tasks(call: Callable[[], Awaitable[bool]], tasks: int, settings: Settings) -> float:
+    await repeat_in_tasks(call, tasks, settings.warm_up_s)
+    return await repeat_in_tasks(call, tasks, settings.measured_s)
 
+
+async def get_in_tasks(settings: Settings) -> float:
     async def get_from_quorate() -> bool:
         entry = await ours.get(KEY)
         return entry is not None and bool(entry.value == settings.value)
@@ -234,20 +391,26 @@ async def get_in_tasks(settings: Settings) -> float:
     if settings.system == "quorate":
         async with quorate.AsyncClient(settings.url, consistency="session") as ours:
             await ours.put(KEY, settings.value)
-            return await measure(get_from_quorate)
+            return await measure_in_tasks(get_from_quorate, settings.tasks, settings)
 
     async with redis.asyncio.Redis(host=HOST, port=settings.port) as theirs:
         await theirs.set(KEY, settings.value)
-        return await measure(get_from_valkey)
+        return await measure_in_tasks(get_from_valkey, settings.tasks, settings)
 
 
 def per_second(settings: Settings) -> float:
+    # redis-py has no cache for asyncio, so the blocking client is the peer of both mirrors.
+    if settings.system == "redis":
+        return measure_redis_cache(settings)
+    if settings.suite == "mirror":
+        return measure_mirror(settings)
+    if settings.suite == "asyncio_mirror":
+        return asyncio.run(measure_asyncio_mirror(settings))
     if settings.call == "get_in_tasks":
         return asyncio.run(get_in_tasks(settings))
 
-    calls = quorate_calls(settings) if settings.system == "quorate" else valkey_calls(settings)
-    repeat(calls[settings.call], settings.warm_up_s)
-    return repeat(calls[settings.call], settings.measured_s)
+    calls = {"quorate": quorate_calls, "valkey": valkey_calls, "raft": raft_calls, "etcd-grpc": etcd_calls}
+    return measure(calls[settings.system](settings)[settings.call], settings)
 
 
 if __name__ == "__main__":

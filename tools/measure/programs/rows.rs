@@ -29,17 +29,32 @@ pub(super) enum Feature {
     List,
 }
 
+/// What is done with a mirror, or with a client-side cache that has every key.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Mirrored {
+    Get,
+    Load,
+    /// Another client's put, until it shows.
+    Change,
+}
+
 /// What a row times.
 #[derive(Clone, Copy)]
 pub(super) enum Call {
     Python(Feature),
     Rust(Feature),
     Command(command::Call),
+    PythonMirror(Mirrored),
+    AsyncioMirror(Mirrored),
+    RustMirror(Mirrored),
+    /// A call of a Python client without settings, by its name in `python.py`.
+    PythonDefault(&'static str),
 }
 
 /// A call, and what it is compared with.
-pub(super) struct Case {
-    pub call: Call,
+pub(crate) struct Case {
+    pub(super) call: Call,
     /// The keys that the store has before the call.
     pub keys: u64,
     /// The name of the work, which is the same for each interface that has it.
@@ -50,10 +65,15 @@ pub(super) struct Case {
 impl Case {
     pub(super) fn interface(&self) -> &'static str {
         match self.call {
-            Call::Python(_) => "Python",
-            Call::Rust(_) => "Rust",
+            Call::Python(_) | Call::PythonMirror(_) | Call::PythonDefault(_) => "Python",
+            Call::AsyncioMirror(_) => "asyncio",
+            Call::Rust(_) | Call::RustMirror(_) => "Rust",
             Call::Command(_) => "command",
         }
+    }
+
+    fn into_row(self, peers: &'static [Peer]) -> Row<Case> {
+        Row { title: format!("{}, {}", self.work, self.interface()).leak(), work: self, peers }
     }
 }
 
@@ -99,7 +119,7 @@ const ETCD: &[Work] = {
 };
 
 /// A row for each work and each interface that has it.
-pub(super) fn all() -> Vec<Row<Case>> {
+pub(crate) fn all() -> Vec<Row<Case>> {
     let comparisons: [(_, &[Peer]); 2] =
         [(VALKEY, &[Peer::Quorate, Peer::Valkey]), (ETCD, &[Peer::Raft, Peer::EtcdGrpc])];
 
@@ -111,11 +131,45 @@ pub(super) fn all() -> Vec<Row<Case>> {
 
             let calls = [feature.map(Call::Python), feature.map(Call::Rust), command.map(Call::Command)];
             for call in calls.into_iter().flatten() {
-                let case = Case { call, keys, work, counterpart };
-                let title = format!("{work}, {}", case.interface()).leak();
-                rows.push(Row { title, work: case, peers });
+                rows.push(Case { call, keys, work, counterpart }.into_row(peers));
             }
         }
     }
     rows
+}
+
+/// A row for each use of a mirror, each size and each library.
+pub(crate) fn mirrors() -> Vec<Row<Case>> {
+    let works = [
+        ("`get` from a mirror", "a hit in its cache", Mirrored::Get),
+        ("loading a mirror", "`SCAN`, `MGET`", Mirrored::Load),
+        ("`put` until it shows in a mirror", "`SET` until its cache has it", Mirrored::Change),
+    ];
+
+    let mut rows = Vec::new();
+    for (keys, size) in [(100, "100"), (100_000, "100,000")] {
+        for (work, counterpart, mirrored) in works {
+            let work = &*format!("{work} of {size} keys").leak();
+            for call in [Call::PythonMirror, Call::AsyncioMirror, Call::RustMirror] {
+                let case = Case { call: call(mirrored), keys, work, counterpart };
+                rows.push(case.into_row(&[Peer::Quorate, Peer::Redis]));
+            }
+        }
+    }
+    rows
+}
+
+/// Python's defaults in raft mode, whose guarantees are those of etcd's.
+pub(crate) fn defaults() -> Vec<Row<Case>> {
+    let works = [
+        ("`get`", "`get`", "get"),
+        ("`put`", "`put`", "put"),
+        ("lock and release", "`lock`", "lock"),
+        ("`get_many` of 64 keys", "`transaction`", "get_many"),
+    ];
+    let row = |(work, counterpart, name)| {
+        let case = Case { call: Call::PythonDefault(name), keys: 0, work, counterpart };
+        case.into_row(&[Peer::Raft, Peer::EtcdGrpc])
+    };
+    works.map(row).into()
 }

@@ -21,7 +21,7 @@ const TASK_CALLS: usize = 20;
 /// Releases a lock of Valkey only for its holder.
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end";
 
-type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
+pub(super) type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 /// What is written, and expected of reads.
 struct Inputs {
@@ -44,7 +44,7 @@ pub(super) fn per_second(feature: Feature, target: &Target) -> Result<f64, Strin
 }
 
 /// Repeats a call that returns whether its result was right.
-fn rate(runtime: &Runtime, mut call: impl AsyncFnMut() -> Result<bool>) -> Result<f64> {
+pub(super) fn rate(runtime: &Runtime, mut call: impl AsyncFnMut() -> Result<bool>) -> Result<f64> {
     Ok(repeat(|| {
         let (time, is_right) = timed(|| runtime.block_on(call()));
         check(is_right.map_err(|error| error.to_string())?, "of the Rust call").map(|()| time)
@@ -119,14 +119,14 @@ fn quorate(feature: Feature, inputs: &Inputs, target: &Target, runtime: &Runtime
 }
 
 /// A connection whose writes wait for their replicas.
-struct Replicated {
-    connection: MultiplexedConnection,
-    copies: usize,
+pub(super) struct Replicated {
+    pub connection: MultiplexedConnection,
+    pub copies: usize,
 }
 
 impl Replicated {
     /// Sends the commands and their `WAIT` in one round trip. Returns the result of the one that is not ignored.
-    async fn write<T: FromRedisValue>(&self, commands: &mut Pipeline) -> Result<T> {
+    pub(super) async fn write<T: FromRedisValue>(&self, commands: &mut Pipeline) -> Result<T> {
         let commands = commands.cmd("WAIT").arg(self.copies).arg(1000);
         let (result, copies): (T, usize) = commands.query_async(&mut self.connection.clone()).await?;
         check(copies >= self.copies, "too few copies")?;
@@ -144,7 +144,7 @@ impl Replicated {
         Ok(self.connection.clone().get(key).await?)
     }
 
-    async fn list(&self) -> Result<HashMap<String, Vec<u8>>> {
+    pub(super) async fn list(&self) -> Result<HashMap<String, Vec<u8>>> {
         let mut connection = self.connection.clone();
         let mut entries = HashMap::new();
         let mut cursor = 0_u64;
