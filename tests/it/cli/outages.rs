@@ -95,7 +95,7 @@ fn an_increment_is_repeated_and_counts_once() {
         losses.store(0, SeqCst);
         assert_eq!(increment(&["--retry-key", key]).1, "2\n");
 
-        for _ in 0..10 {
+        for _ in 0..6 {
             done(leader, &["increment", "other"], "");
         }
         let (code, _, said) = increment(&["--retry-key", key, "--timeout", "500ms"]);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -53,11 +54,11 @@ pub struct Change {
 }
 
 impl Change {
-    fn parse(json: &Value) -> Result<Change> {
-        let change = serde_json::from_str(json.as_json());
+    fn parse(json: &str) -> Result<Change> {
+        let change = serde_json::from_str(json);
         let unreadable =
             |error| Error::new(Cause::Other, format!("the event is not one of a quorate node: {error}"));
-        Ok(Change { json: json.as_json().to_owned(), ..change.map_err(unreadable)? })
+        Ok(Change { json: json.to_owned(), ..change.map_err(unreadable)? })
     }
 
     /// Identifies the write. The version alone does not, because a cluster that starts empty reuses versions.
@@ -65,8 +66,12 @@ impl Change {
         let mut hasher = DefaultHasher::new();
         hasher.write_u64(self.version);
         // Server-sent events do not keep the kind of a line break.
-        let lines = self.value.iter().flat_map(|value| value.as_json().split(['\r', '\n']));
-        lines.for_each(|line| hasher.write(line.as_bytes()));
+        let json = self.value.as_ref().map_or("", Value::as_json).as_bytes();
+        let mut start = 0;
+        for end in memchr::memchr2_iter(b'\r', b'\n', json).chain([json.len()]) {
+            hasher.write(&json[start..end]);
+            start = end + 1;
+        }
         hasher.finish()
     }
 }
@@ -207,11 +212,12 @@ impl Changes {
     fn differences(&mut self, mut changes: Vec<Change>, version: u64) -> Result<Vec<Change>> {
         let synced = changes.pop();
         let mut gone = self.known.get_or_insert_default().clone();
-        changes.retain(|put| put.key.as_ref().and_then(|key| gone.remove(key)) != Some(put.fingerprint()));
+        changes.retain(|put| {
+            put.key.as_ref().and_then(|key| gone.remove(key)).is_none_or(|known| known != put.fingerprint())
+        });
         for key in gone.into_keys() {
-            changes.push(Change::parse(&Value::new(
-                &json!({"event": "delete", "key": key, "version": version}),
-            )?)?);
+            let delete = json!({"event": "delete", "key": key, "version": version});
+            changes.push(Change::parse(&delete.to_string())?);
         }
         if self.position.is_some() {
             changes.sort_by_key(|change| change.version);
@@ -254,8 +260,9 @@ impl Page {
 
     fn of(response: Response, min_version: u64) -> Result<Page> {
         #[derive(Deserialize)]
-        struct Body {
-            events: Vec<Value>,
+        struct Body<'a> {
+            #[serde(borrow)]
+            events: Vec<&'a RawValue>,
             version: u64,
         }
         let Body { events, version } = response.parse(Effect::Read)?;
@@ -266,7 +273,7 @@ impl Page {
             );
             return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
         }
-        let changes = events.iter().map(Change::parse).collect::<Result<_>>()?;
+        let changes = events.iter().map(|event| Change::parse(event.get())).collect::<Result<_>>()?;
         Ok(Page { changes, version, history_id: response.history_id, is_listing: false })
     }
 }
@@ -367,5 +374,23 @@ impl Source {
             };
         }
         Err(gone.unwrap_or(failure))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fingerprint_ignores_only_line_breaks() {
+        let fingerprint = |value: &str, version: u64| {
+            let event = format!(r#"{{"event":"put","key":"k","value":{value},"version":{version}}}"#);
+            Change::parse(&event).unwrap().fingerprint()
+        };
+        let plain = fingerprint("[1,\n2]", 1);
+        assert_eq!([fingerprint("[1,\r\n2]", 1), fingerprint("[1,\r2]", 1)], [plain; 2]);
+        for other in [fingerprint("[1,\n3]", 1), fingerprint("[0,\n2]", 1), fingerprint("[1,\n2]", 2)] {
+            assert_ne!(other, plain);
+        }
     }
 }

@@ -40,9 +40,14 @@ impl InitialListing {
     /// Returns the body of the response once the listing is complete.
     fn take(&mut self, chunk: &[u8]) -> Option<String> {
         chunk.split_inclusive(|byte| *byte == b'\n').find_map(|part| {
-            self.line.extend_from_slice(part);
-            let line = self.line.ends_with(b"\n").then(|| std::mem::take(&mut self.line))?;
-            self.take_line(&String::from_utf8_lossy(&line))
+            if !part.ends_with(b"\n") {
+                self.line.extend_from_slice(part);
+                return None;
+            }
+
+            let begun = std::mem::take(&mut self.line);
+            let line = if begun.is_empty() { part } else { &[&begun, part].concat() };
+            self.take_line(&String::from_utf8_lossy(line))
         })
     }
 
