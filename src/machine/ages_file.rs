@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use crate::observe::REPEATED;
 use crate::storage::Directory;
 use crate::storage::disk::Disk;
-use crate::store::{AgeReport, Checksum, Downtime};
+use crate::store::{AgeReport, Checksum, Downtime, GraceReport};
 use crate::wire::Epoch;
 
 const FILE: &str = "ages";
@@ -51,13 +51,16 @@ pub(crate) struct SavedAges {
     pub ages: AgeReport,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     saved_unix_ms: Option<u64>,
+    /// A raft member's grace periods. Without them, these ages would end the leases that an outage has spared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub graces: Option<GraceReport>,
 }
 
 impl SavedAges {
     /// The ages as they were no later than `unix_ms`.
     pub(crate) fn new(of: AgesOf, ages: AgeReport, unix_ms: u64) -> SavedAges {
         // Rounded up, so that no downtime comes out too long.
-        SavedAges { format: FORMAT, of, ages, saved_unix_ms: Some(unix_ms + 1) }
+        SavedAges { format: FORMAT, of, ages, saved_unix_ms: Some(unix_ms + 1), graces: None }
     }
 
     /// The ages with the time since they were saved, and since the node last stored data, as far as those are

@@ -124,9 +124,14 @@ impl Expirations {
         self.has_keys().then(|| self.0.deadlines.lock().graces.report(Instant::now()))?
     }
 
-    /// Gives leases their grace after an outage of this length, which has just ended.
-    pub(crate) fn spare_leases(&self, outage: Duration) {
-        self.0.deadlines.lock().graces.spare_leases(Instant::now(), outage + GRACE_MARGIN);
+    /// Gives leases their grace after an outage of this length, which has just ended, and the rest of the
+    /// `earlier` ones that it has interrupted.
+    pub(crate) fn spare_leases(&self, outage: Duration, earlier: Option<&GraceReport>) {
+        let graces = &mut self.0.deadlines.lock().graces;
+        if let Some(earlier) = earlier {
+            graces.resume(earlier, Instant::now());
+        }
+        graces.spare_leases(Instant::now(), outage + GRACE_MARGIN);
     }
 
     /// This node has begun to lead. If any key is due, clients are to [wait](Self::wait_for_overdue) until those

@@ -21,7 +21,7 @@ const AHEAD_MS: u64 = 250;
 pub(crate) struct StoredBy(Arc<AtomicU64>);
 
 impl StoredBy {
-    /// To be called before data is appended.
+    /// To be called before data is appended. The time is on disk once any later request is done.
     pub(crate) fn cover(&self, unix_ms: u64) {
         if self.0.load(Ordering::Relaxed) <= unix_ms {
             self.0.fetch_max(unix_ms + AHEAD_MS, Ordering::Relaxed);
@@ -42,11 +42,13 @@ impl StoredBy {
         self.save(state);
     }
 
-    /// Lets the time go with the next transaction, if it has changed.
-    pub(super) fn save(&self, state: &mut NodeState) {
+    /// Lets the time go with the next transaction, if it has changed. Returns true if it has.
+    pub(super) fn save(&self, state: &mut NodeState) -> bool {
         let unix_ms = self.0.load(Ordering::Relaxed);
-        if state.number(TIME) != Some(unix_ms) {
+        let has_changed = state.number(TIME) != Some(unix_ms);
+        if has_changed {
             state.note(TIME, unix_ms);
         }
+        has_changed
     }
 }

@@ -246,7 +246,6 @@ impl Writer {
     }
 
     fn commit(&mut self) -> Result<(), Fault> {
-        self.stored_by.save(&mut self.state);
         if self.state.is_changed {
             self.state.save(&self.connection)?;
         }
@@ -284,7 +283,9 @@ impl Writer {
 
         // A group without writes needs a transaction only for work that was put off.
         let is_idle = group.is_empty();
-        let needs_transaction = group.iter().any(Request::is_write) || self.has_leftovers(is_last);
+        let has_new_time = !is_idle && self.stored_by.save(&mut self.state);
+        let needs_transaction =
+            has_new_time || group.iter().any(Request::is_write) || self.has_leftovers(is_last);
 
         let mut waiting = Vec::new();
         let mut reads = Vec::new();

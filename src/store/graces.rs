@@ -1,6 +1,6 @@
 //! The grace periods in which no lease ends, because an outage has kept its client from renewing it. PURE: the time is an argument.
 //!
-//! Every raft member keeps its own. A quorum-mode leader has no memory across a restart, so it sends them with its heartbeats, and the
+//! Every raft member keeps its own, and saves them. A quorum-mode leader has no memory across a restart, so it sends them with its heartbeats, and the
 //! next one gets them back from the followers. As with [`Ages`](super::Ages), time in transit is not counted, so none ends early.
 //!
 //! An outage of unknown length gives every lease its whole TTL. That is the rule too when keep-alives may have been lost, and then safety
@@ -50,6 +50,11 @@ impl Graces {
         let age = |at| now.saturating_duration_since(at).as_millis() as u64;
         let periods_ms = self.periods.iter().map(|(since, length)| (age(*since), length.as_millis() as u64));
         Some(GraceReport { outage_ms: age(self.saw_leader_at?), periods_ms: periods_ms.collect() })
+    }
+
+    /// Takes up the periods of a report that was made no later than `now`.
+    pub(crate) fn resume(&mut self, report: &GraceReport, now: Instant) {
+        self.periods.extend(Graces::of(report, now).periods);
     }
 
     /// Lets no lease end for this time, or for its TTL if that is shorter.

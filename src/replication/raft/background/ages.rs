@@ -48,8 +48,8 @@ pub(crate) struct AgeKeeper {
     unix_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// What the file said at the start.
     saved: SavedAges,
-    /// The member has started with data, of which some may have expired.
-    has_past: bool,
+    /// The wall time by which the member had the data that it has started with.
+    stored_before: Option<u64>,
     /// The saved ages are in effect, with the downtime if this member had to add it.
     is_loaded: SetOnce<()>,
 }
@@ -59,14 +59,19 @@ impl AgeKeeper {
     pub(crate) fn open(cluster: Arc<Cluster>, reader: Reader, env: &Environment) -> AgeKeeper {
         let file = AgesFile::new(cluster.database.directory().clone(), env.disk.clone());
         let saved = file.load(&data_of(&cluster));
-        let has_past = !saved.ages.is_empty() || cluster.database.stored_by.get().is_some();
+        let stored_before = cluster.database.stored_by.get();
         let unix_ms = env.unix_ms.clone();
-        AgeKeeper { cluster, reader, file, unix_ms, saved, has_past, is_loaded: SetOnce::new() }
+        AgeKeeper { cluster, reader, file, unix_ms, saved, stored_before, is_loaded: SetOnce::new() }
+    }
+
+    /// Returns true if the member has started with data, of which some may have expired.
+    fn has_past(&self) -> bool {
+        self.stored_before.is_some() || !self.saved.ages.is_empty()
     }
 
     /// Fails while this member may hold keys that expired in a downtime, and may be the one to delete them.
     pub(crate) fn check_expired(&self) -> Result<(), Unavailable> {
-        if self.has_past && !self.is_loaded.initialized() && self.cluster.known_leader()?.is_self {
+        if self.has_past() && !self.is_loaded.initialized() && self.cluster.known_leader()?.is_self {
             let message =
                 "this leader has just started, and has yet to delete the keys that have expired: try again";
             return Err(Unavailable::new(Reason::Incomplete, message));
@@ -86,10 +91,15 @@ impl AgeKeeper {
     /// What this member tells another that asks for its ages.
     pub(crate) fn reply(&self) -> AgesReply {
         let ages = self.reader.machine.expirations.ages().report(Instant::now());
-        let downtime = (!self.is_loaded.initialized()).then(|| self.downtime());
+
+        // The leader has all data, and needs only a second clock. So what this member has missed does not count.
+        let stored_before = self.stored_before.or(Some(0));
+        let downtime =
+            (!self.is_loaded.initialized()).then(|| self.saved.downtime(stored_before, (self.unix_ms)()));
         AgesReply { ages, downtime }
     }
 
+    /// This member's downtime, which covers all data that it has now.
     fn downtime(&self) -> Downtime {
         self.saved.downtime(self.cluster.database.stored_by.get(), (self.unix_ms)())
     }
@@ -141,11 +151,11 @@ impl AgeKeeper {
         let expirations = &self.reader.machine.expirations;
         let downtime = self.downtime();
         if let Some(ms) = downtime.ms.or(downtime.idle_ms) {
-            expirations.spare_leases(Duration::from_millis(ms));
+            expirations.spare_leases(Duration::from_millis(ms), self.saved.graces.as_ref());
         }
         expirations.learn(&Ages::of(&self.saved.ages, started_at), self.reader.applied().version, true).await;
 
-        if self.has_past && self.cluster.is_leader() && expirations.newest_aged() > 0 {
+        if self.has_past() && self.cluster.is_leader() && expirations.newest_aged() > 0 {
             self.add_downtime().await;
             expirations.delete_overdue();
             expirations.wait_for_overdue().await;
@@ -190,8 +200,11 @@ impl AgeKeeper {
     }
 
     async fn save(&self) {
-        let ages = self.reader.machine.expirations.ages().report(Instant::now());
-        self.file.save(SavedAges::new(data_of(&self.cluster), ages, (self.unix_ms)())).await;
+        let expirations = &self.reader.machine.expirations;
+        let ages = expirations.ages().report(Instant::now());
+        let mut saved = SavedAges::new(data_of(&self.cluster), ages, (self.unix_ms)());
+        saved.graces = expirations.graces();
+        self.file.save(saved).await;
     }
 }
 

@@ -299,6 +299,7 @@ impl Receiver {
                         begun.pop_front();
                     }
                     begun.push_back(sending);
+                    self.log.note_data();
                     let stage = IncomingSnapshot::begin(&self.directory, sending).map_err(disk)?;
                     *staging = Some(Staging { sending, next: 0, stage });
                     *installing = None;

@@ -99,6 +99,11 @@ impl Log {
         }))
     }
 
+    /// To be called before clients' data is stored, in the log or as a snapshot.
+    pub(crate) fn note_data(&self) {
+        self.0.database.stored_by.cover((self.0.unix_ms)());
+    }
+
     /// The vote, as handed in last.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.0.state.lock().vote
@@ -357,7 +362,7 @@ impl RaftLogStorage<Types> for Log {
         for entry in entries {
             // A new leader's own first entry must not hide how long the cluster was down.
             if matches!(entry.payload, EntryPayload::Normal(_)) {
-                self.0.database.stored_by.cover((self.0.unix_ms)());
+                self.note_data();
             }
             rows.push(LogRow { position: position(&entry.log_id()), command: command_text(&entry.payload) });
             state.push(entry, self.0.cache_bytes_max);

@@ -170,6 +170,19 @@ async fn snapshot_is_installed_after_its_last_part() {
     assert_eq!(play.raft.version(), 34);
 }
 
+/// Keeps out a member that takes the keys of a snapshot to be as old as the last entry of its own log.
+/// Shows G15.
+#[tokio::test(start_paused = true)]
+async fn the_time_of_the_last_write_covers_a_snapshot() {
+    let stored_by = |play: &Play| play.raft.0.database.stored_by.get();
+    let play = Play::start().await;
+    assert_eq!(stored_by(&play), None);
+
+    let whole = part(0, &snapshot_records(), true);
+    let _: SnapshotPartReply = play.tell(2, PeerPath::RaftSnapshot, whole).await.unwrap();
+    assert!(stored_by(&play.crash().await).is_some());
+}
+
 /// Keeps out two leaders that replace each other's snapshot for ever. One that transfers its leadership sends no heartbeats, so it has no
 /// other way to learn of its successor.
 /// Shows R55.

@@ -227,19 +227,46 @@ fn the_downtime_of_all_members_counts_and_leases_keep_their_grace() {
     });
 }
 
+/// Keeps out a restart that keeps the age of a lease, but forgets that an outage has spared it.
+/// Shows G15.
+#[test]
+fn the_grace_of_leases_outlasts_a_second_restart() {
+    seeds::run_all("raft", size(2, 6), &[], |seed, _| {
+        seeds::run(seed, async move {
+            let sim = Sim::calm(seed, Way::default()).await;
+            sim.write_leased(Duration::from_secs(10)).await;
+            sim.interrupt(&[0, 1, 2], Duration::from_secs(12)).await;
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+            let returned = Instant::now();
+
+            sleep(Duration::from_secs(1)).await;
+            sim.interrupt(&[0, 1, 2], Duration::ZERO).await;
+            sleep_until(returned + Duration::from_secs(9)).await;
+            assert_eq!(sim.count_keys("leased").await, 1, "seed {seed}");
+            sleep_until(returned + Duration::from_secs(14)).await;
+            assert_eq!(sim.count_keys("leased").await, 0, "seed {seed}");
+            sim.end().await
+        })
+    });
+}
+
 /// Keeps out a TTL that starts over because no member has saved the key's age, or because a power cut takes that
-/// back. In odd seeds, one clock jumps ahead.
+/// back. In odd seeds, one clock jumps ahead. In every third, one member has missed the writes.
 /// Shows G15.
 #[test]
 fn the_downtime_counts_for_a_key_that_was_written_just_before_all_members_lost_power() {
     seeds::run_all("raft", size(4, 12), &[], |seed, _| {
         seeds::run(seed, async move {
             let sim = Sim::calm(seed, Way::default()).await;
+            let lagging = (seed % 3 == 0).then(|| (sim.leader().expect("it has just served") + 1) % 3);
+            if let Some(nth) = lagging {
+                sim.kill(nth).await;
+            }
             let due_at = Instant::now() + Duration::from_secs(60);
             sim.write_leased(Duration::from_secs(10)).await;
             sim.write_expiring("k", Duration::from_secs(60)).await;
 
-            for nth in 0..3 {
+            for nth in (0..3).filter(|nth| Some(*nth) != lagging) {
                 sim.kill(nth).await;
             }
             sleep(Duration::from_secs(20)).await;
