@@ -302,15 +302,8 @@ impl Raft {
     /// Returns `Ok` if this node knows a leader that a majority follows, as far as it can tell.
     fn has_leader(&self) -> Result<(), Unavailable> {
         self.0.cluster.check_directory()?;
-        match self.0.cluster.leader() {
-            // A leader that was cut off may not know of its successor, but it no longer gets the answers of a majority.
-            Some(leader) if leader.is_self => self.0.cluster.check_quorum(),
-            Some(_) => Ok(()),
-            None => Err(Unavailable::new(
-                Reason::NoLeader,
-                "no leader is known: an election is in progress, or no majority is up",
-            )),
-        }
+        // A leader that was cut off may not know of its successor, but it no longer gets the answers of a majority.
+        if self.0.cluster.known_leader()?.is_self { self.0.cluster.check_quorum() } else { Ok(()) }
     }
 
     /// Returns `Ok` if this member leads and would accept a write now, or knows a leader; else the reason.
