@@ -166,24 +166,19 @@ fn every_route_waits_for_the_disks_only_if_it_is_asked_to() {
         // A read has stored nothing, and can say so.
         assert_eq!(status, if text.contains("unsettled") { 503 } else { 504 }, "{path}: {text}");
     }
-    let put = |durability| {
-        run_as_admin(&[
-            "put",
-            "k",
-            "1",
-            "--retry-key",
-            "r",
-            "--durability",
-            durability,
-            "--url",
-            &durable.leader().url(),
-        ])
+
+    // The command repeats it for as long as its timeout, during which the disk must not count as stalled.
+    let url = durable.leader().url();
+    let put = |timeout| {
+        let options = ["--retry-key", "r", "--durability", "disk", "--timeout", timeout, "--url", &url];
+        run_as_admin(&[&["put", "k", "1"], &options[..]].concat())
     };
     assert_eq!(
-        [put("disk"), put("disk")].map(|output| output.status.code()),
+        [put("400ms"), put("400ms")].map(|output| output.status.code()),
         [Some(6); 2],
         "a replay waits too"
     );
+
     let succeeds_soon = |query: &str| {
         until("the write succeeds", || {
             match durable.leader().text("PUT", &format!("/kv/e?{query}"), Some("1")) {
@@ -196,7 +191,7 @@ fn every_route_waits_for_the_disks_only_if_it_is_asked_to() {
     succeeds_soon("durability=disk&quorum=1");
     disks[1].hang_syncs(false);
     succeeds_soon("durability=disk");
-    assert!(put("disk").status.success());
+    assert!(put("10s").status.success());
 }
 
 #[test]
