@@ -164,7 +164,8 @@ def test_without_a_leader_only_local_reads_succeed(connect, mode, tmp_path):
         cluster.leader().kill()
 
         store = connect(cluster.urls)
-        with pytest.raises(Unavailable):
+        # A raft member waits for a leader for longer than this.
+        with pytest.raises(Unavailable, match='if the leader is missing, a read with consistency="stale"'):
             store.get("key", timeout=0.5)
         assert local.get("key").value == store.list(consistency="stale")[0].value == 1
 

@@ -87,6 +87,10 @@ def test_a_mirror_goes_on_in_forked_children_and_in_their_parent(cluster, key, p
     run_program("mirroring.py", cluster, key, patch)
 
 
+def test_a_greenlet_s_watch_goes_on_in_a_forked_child(cluster, key):
+    run_program("forked_watch.py", cluster, key)
+
+
 def test_an_event_loop_need_not_watch_sockets(cluster, key, monkeypatch):
     class AsOnWindows(asyncio.SelectorEventLoop):
         add_reader, add_writer = asyncio.AbstractEventLoop.add_reader, asyncio.AbstractEventLoop.add_writer

@@ -15,7 +15,7 @@ from ._core.history import history
 from ._core.hold import Hold
 from ._core.mirror import LocalCopy
 from ._core.session import Session
-from ._core.steps import Steps, Stop, Stopped
+from ._core.steps import Forked, Steps, Stop, Stopped
 from ._core.watch import Changes, Feed
 from ._errors import LockHeld
 from ._http.threads import Driver
@@ -24,6 +24,7 @@ from ._types import Duration, Event, Leader
 
 P = ParamSpec("P")
 T = TypeVar("T")
+R = TypeVar("R")
 H = TypeVar("H", bound=Hold)
 
 
@@ -144,7 +145,10 @@ class Watch(Generic[T]):
 
         With `initial`, the first call returns the existing keys at once, even if there are none.
         """
-        return self._client._run(self._feed.poll(timeout), self._stop)
+        try:
+            return self._run(lambda: self._feed.poll(timeout))
+        except Stopped as stopped:
+            raise stopped.public() from None
 
     def close(self) -> None:
         """Ends the iteration, also from another thread. One `poll` returns nothing, and later ones raise."""
@@ -156,8 +160,14 @@ class Watch(Generic[T]):
     def __next__(self) -> T:
         if not self._stop.is_set:
             with suppress(Stopped):
-                return self._client._driver.get().run(self._feed.next(), self._stop)
+                return self._run(self._feed.next)
         raise StopIteration
+
+    def _run(self, steps: Callable[[], Steps[R]]) -> R:
+        """In a forked child, the steps begin again on its own connections."""
+        while True:
+            with suppress(Forked):
+                return self._client._driver.get().run(steps(), self._stop)
 
     def __enter__(self) -> Self:
         return self

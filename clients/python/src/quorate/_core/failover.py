@@ -324,6 +324,8 @@ class Call:
 
         telling = max((error for _, error in errors), key=lambda each: (each.status not in (0, 421), each.status != 0))
         message = f"{causes}; {'nothing was stored' if request.is_change else 'no node could serve the request'}"
-        if telling.status and telling.code and not is_lasting:
+        # A raft member that waits for a leader may be silent for longer than a short call allows.
+        may_be_waiting = any(error.code == "timeout" for _, error in errors)
+        if ((telling.status and telling.code) or may_be_waiting) and not is_lasting:
             message += request.advice
         return (Rejected if is_lasting else Unavailable)(message, code=telling.code, status=telling.status)

@@ -29,7 +29,7 @@ log = logging.getLogger("quorate")
 # A local read needs no leader, so it spends at most this time at once on asking one for the version.
 _CHECK_S = 1
 
-_STALE_ADVICE = """; a read with consistency="stale" needs no leader, and returns a node's own copy"""
+_STALE_ADVICE = """; if the leader is missing, a read with consistency="stale" returns a node's own copy"""
 
 _CONSISTENCIES = get_args(Consistency)
 

@@ -123,6 +123,10 @@ class Stopped(Exception):
         return RuntimeError(str(self))
 
 
+class Forked(Stopped):
+    """The steps were in flight at a fork, and this is the child. Only a greenlet gets there."""
+
+
 class Stop:
     """Ends the steps of a client, a watch, a mirror, a lock or a lease. Without a mutex, for signal handlers."""
 

@@ -68,7 +68,7 @@ def txn(
 def get_many(session: Session, keys: Iterable[str], *, timeout: Duration | None = None) -> Steps[list[Entry | None]]:
     """Returns the entry of each key, or `None`, in the order of the keys and as they were at one moment.
 
-    It is one "latest" read of up to `TXN_OPS_MAX` keys, 128 by default. The entries have no `ttl`.
+    It is one "latest" read of up to `TXN_OPS_MAX` keys, 128 by default, and 1 MiB of values. The entries have no `ttl`.
     """
     if isinstance(keys, str):
         raise TypeError("keys must be a list of keys, not one string")

@@ -11,7 +11,7 @@ from .clock import now
 from .codec import seconds
 from .cursor import Cursor, Page, log
 from .session import Session
-from .steps import Steps, Stop, Stopped, Wait
+from .steps import Forked, Steps, Stop, Stopped, Wait
 
 T = TypeVar("T")
 
@@ -106,9 +106,9 @@ class Feed(Generic[T]):
     def poll(self, timeout: Duration | None) -> Steps[list[T]]:
         try:
             yield from self._fill(math.inf if timeout is None else now() + seconds(timeout, "timeout"))
-        except Stopped:
+        except Stopped as stopped:
             # Only once, or a loop around `poll` would spin.
-            if self._has_ended:
+            if self._has_ended or isinstance(stopped, Forked):
                 raise
             self._has_ended = True
         self._owes_listing = False

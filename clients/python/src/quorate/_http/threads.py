@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from .._core.clock import now
 from .._core.fork import this_process
-from .._core.steps import Effect, Send, Steps, Stop, Stopped, Turn, Wait
+from .._core.steps import Effect, Forked, Send, Steps, Stop, Stopped, Turn, Wait
 from .._settings import Settings
 from .exchange import HttpExchange, advance
 from .greenlets import for_this_thread
@@ -64,7 +64,7 @@ class Driver:
                             self._sleep(interest.until, effect.turn, stop)
                         # Unlike a thread, a greenlet survives a fork, and would read the parent's responses.
                         if this_process() != self._process:
-                            raise Stopped("the call belongs to the process that this one was forked from")
+                            raise Forked("the call belongs to the process that this one was forked from")
                 except Exception as error:
                     resume, result = steps.throw, error
         finally:
