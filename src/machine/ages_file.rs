@@ -63,17 +63,9 @@ impl SavedAges {
         SavedAges { format: FORMAT, of, ages, saved_unix_ms: Some(unix_ms + 1), graces: None }
     }
 
-    /// The ages with the time since they were saved, and since the node last stored data, as far as those are
-    /// known. They are only as right as the wall clock.
-    pub(crate) fn downtime(&self, stored_by: Option<u64>, unix_ms: u64) -> Downtime {
-        // The clock may have been set forward between the last write and a later save.
-        let idle_since = stored_by.and(stored_by.max(self.saved_unix_ms));
-        let time_since = |then: u64| unix_ms.saturating_sub(then);
-        Downtime {
-            ages: self.ages.clone(),
-            ms: self.saved_unix_ms.map(time_since),
-            idle_ms: idle_since.map(time_since),
-        }
+    /// What a node with this file reports at the wall time `now`.
+    pub(crate) fn downtime(&self, stored_by: Option<u64>, now: u64) -> Downtime {
+        Downtime { ages: self.ages.clone(), saved_at: self.saved_unix_ms, stored_by, now }
     }
 }
 
@@ -170,7 +162,7 @@ mod tests {
 
         fs::write(&path, fixture).unwrap();
         let saved = read(&path, &of_cluster("c")).unwrap();
-        assert_eq!((saved.downtime(None, u64::MAX).ms, saved.ages), (None, ages()));
+        assert_eq!((saved.saved_unix_ms, saved.ages), (None, ages()));
         assert!(read(&path, &of_cluster("other")).unwrap().ages.is_empty());
 
         for bit in 0..fixture.len() * 8 {
@@ -193,11 +185,7 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), fixture, "{:?}", fs::read_to_string(&path));
 
         let saved = read(&path, &of_epoch(7)).unwrap();
-        assert_eq!(saved.downtime(None, 25_000).ms, Some(20_000));
-        assert_eq!(saved.downtime(None, 0).ms, Some(0), "the clock was set back");
-        assert_eq!(saved.downtime(Some(5_300), 25_000).idle_ms, Some(19_700));
-        assert_eq!(saved.downtime(Some(9), 25_000).idle_ms, Some(20_000), "the clock was set forward");
-        assert_eq!(saved.downtime(None, 25_000).idle_ms, None);
-        assert_eq!(read(&path, &of_epoch(8)).unwrap().downtime(None, 25_000), Downtime::default());
+        assert_eq!(saved.downtime(None, 25_000).duration(), Some(Duration::from_secs(20)));
+        assert_eq!(read(&path, &of_epoch(8)).unwrap(), SavedAges::default());
     }
 }

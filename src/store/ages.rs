@@ -51,22 +51,32 @@ impl AgeReport {
     }
 }
 
-/// What a node that has started, and has not caught up yet, knows of the time before. The default knows nothing.
+/// What a node that has started, and has not caught up yet, knows of the time before. All times are those of its
+/// wall clock, in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Downtime {
     /// The ages that it saved last.
     pub ages: AgeReport,
-    /// The time since then, by its wall clock.
-    pub ms: Option<u64>,
-    /// The time since it last stored data, by the same clock. That covers the writes after the last save.
-    pub idle_ms: Option<u64>,
+    /// When it saved them.
+    pub saved_at: Option<u64>,
+    /// A time by which it had stored all of its data. That covers the writes after the last save.
+    pub stored_by: Option<u64>,
+    pub now: u64,
+}
+
+impl Downtime {
+    /// How long this node was down, at least and by its own clock.
+    pub(crate) fn duration(&self) -> Option<Duration> {
+        self.saved_at.or(self.stored_by).map(|then| Duration::from_millis(self.now.saturating_sub(then)))
+    }
 }
 
 impl Ages {
     /// The ages of the versions up to `through`, from the downtimes of a quorum's nodes.
     ///
     /// One wrong clock must not expire keys. So a node that kept running (`None`), and has counted the time itself,
-    /// cancels them all. Otherwise the shortest downtime holds.
+    /// cancels them all. Otherwise the outage lasts from the latest save to the earliest of the clocks. The shortest
+    /// of the nodes' own downtimes would not do, because one that was down for long checks no clock.
     pub(crate) fn after_outage(downtimes: &[Option<Downtime>], through: Version, now: Instant) -> Ages {
         let mut ages = Ages::default();
         if downtimes.contains(&None) {
@@ -74,15 +84,23 @@ impl Ages {
         }
 
         let downtimes = downtimes.iter().flatten();
-        let ago = |ms: u64| now.checked_sub(Duration::from_millis(ms));
-        if let Some(saved_by) = downtimes.clone().filter_map(|downtime| downtime.ms).min().and_then(ago) {
-            for downtime in downtimes.clone().filter(|downtime| downtime.ms.is_some()) {
+        let earliest_clock = downtimes.clone().map(|downtime| downtime.now).min().unwrap_or_default();
+        let instant_of =
+            |then: u64| now.checked_sub(Duration::from_millis(earliest_clock.saturating_sub(then)));
+
+        let saved_at = downtimes.clone().filter_map(|downtime| downtime.saved_at).max();
+        if let Some(saved_by) = saved_at.and_then(instant_of) {
+            for downtime in downtimes.clone().filter(|downtime| downtime.saved_at.is_some()) {
                 ages.merge(&Ages::of(&downtime.ages, saved_by), through, now);
             }
         }
 
-        // Any node may hold the newest version, so each must know when it got its last one: `None` is the least.
-        if let Some(at) = downtimes.map(|downtime| downtime.idle_ms).min().flatten().and_then(ago) {
+        // Any node may hold the newest version, so each must know when it got its last one. A later save counts
+        // instead, because a clock may have been set forward in between.
+        let stored_by: Option<Vec<u64>> = downtimes.map(|downtime| downtime.stored_by).collect();
+        if let Some(at) =
+            stored_by.and_then(|times| times.into_iter().chain(saved_at).max()).and_then(instant_of)
+        {
             ages.merge(&Ages { marks: vec![Mark { through, at }], open_until: None }, through, now);
         }
         ages
@@ -219,14 +237,26 @@ mod tests {
     }
 
     #[test]
-    fn the_last_writes_are_as_old_as_every_node_has_been_idle() {
-        let now = Instant::now() + Duration::from_secs(60);
-        let idle = |idle_ms| Some(Downtime { idle_ms, ..Downtime::default() });
-        let age = |downtimes: &[_]| Ages::after_outage(downtimes, 7, now).written_by(7).map(|at| now - at);
+    fn an_outage_lasts_from_the_latest_sign_of_life_to_the_earliest_clock() {
+        let now = Instant::now() + Duration::from_hours(2);
+        let node = |saved_at, stored_by, now| {
+            Some(Downtime { ages: AgeReport(vec![(3, 1_000)]), saved_at, stored_by, now })
+        };
+        // Of a version that the saved ages cover, and of a later one.
+        let seconds = |downtimes: &[_]| {
+            let ages = Ages::after_outage(downtimes, 7, now);
+            [3, 7].map(|version| ages.written_by(version).map(|at| (now - at).as_secs()))
+        };
 
-        assert_eq!(age(&[idle(Some(50_000)), idle(Some(20_000))]), Some(Duration::from_secs(20)));
-        assert_eq!(age(&[idle(Some(50_000)), idle(None)]), None);
-        assert_eq!(age(&[idle(Some(50_000)), None]), None);
+        let recent = node(Some(39_000), Some(40_000), 60_000);
+        assert_eq!(seconds(&[recent.clone(), node(None, Some(0), 60_000)]), [Some(22), Some(20)]);
+        assert_eq!(seconds(&[recent.clone(), node(None, None, 60_000)]), [Some(22), None]);
+        assert_eq!(seconds(&[recent, None]), [None, None]);
+
+        let (jumped, stale) = (node(Some(39_000), Some(40_000), 3_660_000), node(Some(9), Some(9), 60_000));
+        assert_eq!(seconds(&[jumped, stale]), [Some(22), Some(20)]);
+        assert_eq!(seconds(&[node(Some(50_000), Some(9), 60_000)]), [Some(11), Some(10)], "set forward");
+        assert_eq!(seconds(&[node(Some(50_000), Some(9), 0)]), [Some(1), Some(0)], "set back");
     }
 
     #[test]

@@ -299,9 +299,7 @@ impl<'a> Recovery<'a> {
 
         let downtime_now = |url| {
             let (downtime, told_at) = self.downtimes.get(url)?.clone()?;
-            let until_now = |ms: u64| ms.saturating_add(millis(now - told_at));
-            let idle_ms = downtime.idle_ms.map(until_now);
-            Some(Downtime { ms: downtime.ms.map(until_now), idle_ms, ..downtime })
+            Some(Downtime { now: downtime.now.saturating_add(millis(now - told_at)), ..downtime })
         };
         let downtimes = Vec::from_iter(adopted.map(downtime_now));
         ages.merge(&Ages::after_outage(&downtimes, version, now), version, now);

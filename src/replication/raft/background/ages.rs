@@ -149,9 +149,8 @@ impl AgeKeeper {
 
         // Whoever adds the downtime, this member may lead before the leases could be renewed.
         let expirations = &self.reader.machine.expirations;
-        let downtime = self.downtime();
-        if let Some(ms) = downtime.ms.or(downtime.idle_ms) {
-            expirations.spare_leases(Duration::from_millis(ms), self.saved.graces.as_ref());
+        if let Some(outage) = self.downtime().duration() {
+            expirations.spare_leases(outage, self.saved.graces.as_ref());
         }
         expirations.learn(&Ages::of(&self.saved.ages, started_at), self.reader.applied().version, true).await;
 

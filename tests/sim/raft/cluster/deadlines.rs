@@ -227,6 +227,34 @@ fn the_downtime_of_all_members_counts_and_leases_keep_their_grace() {
     });
 }
 
+/// Keeps out a wrong clock that passes because the only other member had been down for longer than the key's TTL.
+/// Shows G15.
+#[test]
+fn a_member_that_was_down_for_long_still_checks_the_leaders_clock() {
+    seeds::run(2, async {
+        let sim = Sim::calm(2, Way::default()).await;
+        sim.write_expiring("other", Duration::from_hours(1)).await;
+        let wrong = sim.leader().expect("it has just served");
+        let stale = (wrong + 1) % 3;
+        sim.kill(stale).await;
+        sleep(Duration::from_secs(20)).await;
+
+        sim.write_expiring("k", Duration::from_secs(15)).await;
+        sim.kill((wrong + 2) % 3).await;
+        sim.kill(wrong).await;
+        sim.places[wrong].clock_ahead_ms.store(3_600_000, Ordering::Relaxed);
+        for nth in [wrong, stale] {
+            sim.start(nth, false).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!((sim.count_keys("k").await, sim.leader()), (1, Some(wrong)));
+
+        sim.start((wrong + 2) % 3, false).await;
+        sleep(Duration::from_secs(2)).await;
+        sim.end().await
+    });
+}
+
 /// Keeps out a restart that keeps the age of a lease, but forgets that an outage has spared it.
 /// Shows G15.
 #[test]
