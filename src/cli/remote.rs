@@ -217,10 +217,7 @@ impl Target {
         let client = Client::of(nodes.quiet(true), timeout);
         let repeated = client.resume(attempts, Instant::now() + timeout, || request.clone()).await;
         if repeated.is_err() {
-            remark(&format!(
-                "to find out the outcome, repeat the command with --retry-key {}",
-                shell_word(key)
-            ));
+            remark(&format!("to repeat the command safely, give it --retry-key {}", shell_word(key)));
         }
         Ok(repeated.or(sent)?)
     }

@@ -29,13 +29,13 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// Adds the way to read during an outage to the error of a node.
+    /// Adds the way to read during an outage. A raft member that waits for a leader may just be silent.
     fn advise(self, error: Error) -> Error {
-        if self == Consistency::Stale || !error.is(Cause::Unavailable) || error.code().is_none() {
+        if self == Consistency::Stale || !error.is(Cause::Unavailable) {
             return error;
         }
         error.map(|message| {
-            format!("{message}\nConsistency::Stale reads a node's own copy, which may be old.")
+            format!("{message}\nIf the leader is missing, Consistency::Stale reads a node's own copy.")
         })
     }
 }
@@ -71,7 +71,8 @@ impl Client {
     }
 
     /// The entries of several keys, without their TTLs, in the order of `keys` and at one version. It is one
-    /// linearizable request, whatever the client's consistency, for 128 keys at most (`TXN_OPS_MAX`).
+    /// linearizable request, whatever the client's consistency, for at most 128 keys (`TXN_OPS_MAX`) and
+    /// 1 MiB of values.
     ///
     /// ```no_run
     /// # async fn example(store: quorate_client::Client) -> quorate_client::Result<()> {

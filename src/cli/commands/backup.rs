@@ -88,7 +88,8 @@ pub(crate) async fn backup(args: BackupArgs) -> Result<(), CliError> {
             Err(error) => Err(error),
         };
         if let (Err(error), Some(next)) = (&attempt, args.target.urls.get(nth + 1)) {
-            remark(&format!("{}; trying {next}", error.message()));
+            let problem = error.message().lines().next().unwrap_or_default();
+            remark(&format!("{problem}; trying {next}"));
         }
 
         // A node that has responded says more than one that was not there.

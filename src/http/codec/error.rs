@@ -197,8 +197,8 @@ impl ApiError {
 
     /// The error of a write. `is_repeatable`: it has an idempotency key.
     pub(crate) fn from_write(error: WriteFailure, is_repeatable: bool) -> ApiError {
-        const SEND_AGAIN: &str =
-            "Send it again with the same idempotency-key, and its quorate-retry-age: it is done once at most";
+        const SEND_AGAIN: &str = "Send it again with the same idempotency-key, and its quorate-retry-age: it is done \
+                                  once at most. If its outcome stays unknown, read it";
         match error {
             WriteFailure::Invalid(message) => ApiError::invalid(message),
             WriteFailure::NotLeader { leader } => {

@@ -23,6 +23,7 @@ use keeper::Keeper;
 /// [says so once](crate::Builder::on_notice) and keeps trying, while its [`age`](Mirror::age) grows.
 ///
 /// Clones share the copy. The task ends with the last one, or with the runtime that has created the mirror.
+/// That runtime must keep running, which a current-thread one does only within `block_on`.
 #[derive(Clone)]
 pub struct Mirror {
     client: Client,
@@ -98,7 +99,10 @@ impl Mirror {
     pub async fn sync(&self) -> Result<()> {
         let deadline = self.client.deadline();
         let mut backoff = Backoff::new();
-        let mut failure = Error::new(Cause::Unavailable, "no node has responded to the mirror in time");
+        let mut failure = Error::new(
+            Cause::Unavailable,
+            "no node has responded to the mirror in time, or the runtime that has created it is idle",
+        );
         loop {
             let (waiter, outcome) = oneshot::channel();
             let _ = self.syncs.send(waiter);
