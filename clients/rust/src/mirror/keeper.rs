@@ -30,18 +30,24 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// Lists the keys, and starts the task. That ends when the last receiver of the state is dropped.
+    /// Lists the keys, and starts the task. That ends when the last receiver of the state is dropped. Also
+    /// returns whether the listing is current, and so has completed the first sync.
     pub(super) async fn start(
         client: &Client,
         prefix: &str,
         requests: mpsc::UnboundedReceiver<SyncWaiter>,
-    ) -> Result<watch::Receiver<State>> {
+    ) -> Result<(watch::Receiver<State>, bool)> {
+        let synced_at = Moment::now();
+        let present = client.call(client.deadline(), barrier).await?;
+
         let mut watch = client.watch_prefix(prefix).initial().await?;
         watch.changes.is_quiet = true;
         let listing = watch.poll().await?;
+        let is_current =
+            watch.changes.has_reached(present.version(Effect::Read)?, present.history_id.as_deref());
 
         let entries = HashMap::with_capacity(listing.len());
-        let mut loaded = State { entries, changes: 1, synced_at: Moment::now() };
+        let mut loaded = State { entries, changes: 1, synced_at };
         loaded.apply(listing);
         let (state, receiver) = watch::channel(loaded);
 
@@ -55,12 +61,12 @@ impl Keeper {
                 () = keeper.run(requests) => {}
             }
         });
-        Ok(receiver)
+        Ok((receiver, is_current))
     }
 
     async fn run(mut self, mut requests: mpsc::UnboundedReceiver<SyncWaiter>) {
         let mut waiters = Vec::new();
-        let mut due_at = Instant::now();
+        let mut due_at = Instant::now() + SYNC_PERIOD.saturating_sub(self.state.borrow().synced_at.elapsed());
         loop {
             // The last poll ends by itself when the next sync is due.
             while waiters.is_empty() && Instant::now() < due_at {

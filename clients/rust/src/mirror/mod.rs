@@ -62,10 +62,12 @@ impl Client {
     pub async fn mirror(&self, prefix: impl Into<String>) -> Result<Mirror> {
         let prefix = prefix.into();
         let (syncs, requests) = mpsc::unbounded_channel();
-        let state = Keeper::start(self, &prefix, requests).await?;
+        let (state, is_current) = Keeper::start(self, &prefix, requests).await?;
 
         let mirror = Mirror { client: self.clone(), prefix, state, syncs };
-        mirror.sync().await?;
+        if !is_current {
+            mirror.sync().await?;
+        }
         Ok(mirror)
     }
 }
@@ -78,7 +80,10 @@ impl Mirror {
         if !key.starts_with(&self.prefix) {
             return Err(invalid(format!("the key {key:?} is outside the mirror's prefix {:?}", self.prefix)));
         }
-        Ok(self.state.borrow().entries.get(key).map(|entry| Entry::clone(entry)))
+
+        // The caller's key is in the processor's cache, and in a large mirror the entry's own is not.
+        let copy = |held: &Entry| Entry { key: key.to_owned(), value: held.value.clone(), ..*held };
+        Ok(self.state.borrow().entries.get(key).map(|held| copy(held)))
     }
 
     /// All entries, in key order and as they were at one version.

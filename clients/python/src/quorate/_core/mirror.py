@@ -11,7 +11,6 @@ import math
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import chain
 from operator import attrgetter
 
 from .._errors import Unavailable
@@ -143,14 +142,18 @@ class LocalCopy:
         version, history_id = present["version"], present.get("history_id")
 
         # A node that was left behind would go on responding to polls of the old history.
-        if cursor.must_list or cursor.is_foreign(history_id):
+        must_list = cursor.must_list or cursor.is_foreign(history_id)
+        if must_list:
             self._apply((yield from cursor.list(deadline)))
 
+        # A new listing is as good as a poll, unless a proxy has dropped the header with its history.
+        if not must_list or cursor.history_id is None:
+            self._apply((yield from cursor.next(now())))
+
         # A poll does not return for a change of other keys, so each waits only for a moment.
-        for wait in chain([0], pauses(first=0.002)):
-            self._apply((yield from cursor.next(now() + wait)))
-            if cursor.position >= version or now() >= deadline:
-                break
+        waits = pauses(first=0.002)
+        while cursor.position < version and now() < deadline:
+            self._apply((yield from cursor.next(now() + next(waits))))
 
         if cursor.position < version or cursor.is_foreign(history_id):
             raise Unavailable(f"no node has delivered the changes up to version {version}", code="not_caught_up")
