@@ -74,9 +74,9 @@ impl Downtime {
 impl Ages {
     /// The ages of the versions up to `through`, from the downtimes of a quorum's nodes.
     ///
-    /// One wrong clock must not expire keys. So a node that kept running (`None`), and has counted the time itself,
-    /// cancels them all. Otherwise the outage lasts from the latest save to the earliest of the clocks. The shortest
-    /// of the nodes' own downtimes would not do, because one that was down for long checks no clock.
+    /// A wrong clock must not expire keys if another node knows better. So one that kept running (`None`), and has
+    /// counted the time itself, cancels them all. Otherwise the outage lasts from the latest save to the earliest
+    /// of the clocks. Thus even a node that was down for long checks the others' present time, though not their past.
     pub(crate) fn after_outage(downtimes: &[Option<Downtime>], through: Version, now: Instant) -> Ages {
         let mut ages = Ages::default();
         if downtimes.contains(&None) {
