@@ -2,7 +2,8 @@
 //!
 //! # The map
 //!
-//! Imports go down the layers, never up or sideways, and a replication mode knows nothing of another.
+//! Imports go down the layers, never up, and a replication mode knows nothing of another. Within a layer,
+//! only `main`, `store` and `security` import their neighbours.
 //!
 //! ```text
 //! 7  main · cli            serve · cluster · bench · commands for people
@@ -28,7 +29,7 @@
 //!    units                     durations and sizes as text
 //! ```
 //!
-//! `tests/architecture/layers.rs` holds the code to this drawing.
+//! `tests/architecture/layers.rs` holds the code to this drawing, and lists those imports in `NEIGHBOURS`.
 //!
 //! This crate is the program, and no library. An item is `pub` only if tests or tools need it, so that the compiler
 //! sees what is dead.
