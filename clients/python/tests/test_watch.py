@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from cluster import PATIENCE, Gateway, until
+from cluster import PATIENCE, Cluster, Gateway, until
 
 from quorate import Client, Delete, Event, Put, Rejected
 
@@ -44,6 +44,24 @@ def test_without_the_history_a_watch_delivers_the_differences(connect, store, cl
     # It cannot know which keys there were at that version.
     with pytest.raises(Rejected, match="purged"):
         next(watcher.watch(prefix=key, after=first))
+
+
+def test_a_watch_notices_another_history_behind_a_proxy_that_drops_headers(connect, cluster, key, tmp_path):
+    old = cluster.leader()
+    with Cluster(cluster.mode, tmp_path, size=2) as new, Gateway("") as proxy:
+        for value in range(5):
+            connect(new.urls).put(key + "new", value)
+        leader = new.leader()
+
+        proxy.rewrite = lambda path: leader.url + path
+        with connect([proxy.url]).watch(prefix=key) as watch:
+            assert watch.poll(0) == []
+            # So that the other history has reached its position.
+            for value in range(20):
+                connect([old.url]).put(key + "old", value)
+
+            proxy.rewrite = lambda path: old.url + path
+            assert {(event.kind, event.key) for event in watch.poll()} == {("put", key + "old"), ("delete", key + "new")}
 
 
 def forget_history(cluster, node):

@@ -142,13 +142,8 @@ impl Builder {
         let (token, is_https_only) =
             (token.transpose().map_err(invalid)?, urls.iter().all(BaseUrl::is_https));
         let files = Vec::from_iter(tls.paths().cloned());
-        let transport = Transport::new(
-            tls.into_loader().map_err(invalid)?,
-            token,
-            is_https_only,
-            timeout / NODES_PER_TIMEOUT,
-        )
-        .map(Transport::terse);
+        let transport = Transport::new(tls.into_loader(), token, is_https_only, timeout / NODES_PER_TIMEOUT)
+            .map(Transport::terse);
         let notify = self
             .notify
             .unwrap_or_else(|| Arc::new(|line: &str| tracing::info!(target: "quorate_client", "{line}")));
@@ -166,17 +161,17 @@ impl TlsFiles {
 
     /// Keeps the last good configuration, because a new runtime needs one while the files are being replaced,
     /// or after a pipe was read.
-    fn into_loader(self) -> Result<impl Fn() -> Result<ClientBuilder, String>, String> {
-        let last = Mutex::new(self.load()?);
-        Ok(move || {
+    fn into_loader(self) -> impl Fn() -> Result<ClientBuilder, String> {
+        let last: Mutex<Option<ClientConfig>> = Mutex::default();
+        move || {
             let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-            if self.paths().all(|path| path.is_file())
-                && let Ok(config) = self.load()
-            {
-                *last = config;
-            }
-            Ok(http_builder(last.clone()))
-        })
+            let config = match last.take() {
+                None => self.load()?,
+                Some(good) if self.paths().all(|path| path.is_file()) => self.load().unwrap_or(good),
+                Some(good) => good,
+            };
+            Ok(http_builder(last.insert(config).clone()))
+        }
     }
 
     fn load(&self) -> Result<ClientConfig, String> {

@@ -20,6 +20,11 @@ pub(super) struct Balancer {
 
 impl Balancer {
     pub(super) fn before(node: &Process) -> Balancer {
+        Balancer::dropping(&[], node)
+    }
+
+    /// One that passes these headers on in neither direction.
+    pub(super) fn dropping(dropped: &'static [&str], node: &Process) -> Balancer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let rules = Arc::new(Mutex::new(vec![("", node.addr())]));
         let balancer =
@@ -27,7 +32,7 @@ impl Balancer {
         thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let rules = rules.clone();
-                thread::spawn(move || forward(&client, &rules));
+                thread::spawn(move || forward(&client, &rules, dropped));
             }
         });
         balancer
@@ -39,11 +44,17 @@ impl Balancer {
     }
 }
 
-/// Serves one request.
-fn forward(mut client: &TcpStream, rules: &Rules) -> io::Result<()> {
-    let mut reader = BufReader::new(client);
+fn read_headers(reader: &mut impl BufRead, dropped: &[&str]) -> io::Result<String> {
     let mut headers = String::new();
     while reader.read_line(&mut headers)? > "\r\n".len() {}
+    let is_kept = |line: &&str| !dropped.iter().any(|name| line.starts_with(name));
+    Ok(headers.split_inclusive('\n').filter(is_kept).collect())
+}
+
+/// Serves one request.
+fn forward(mut client: &TcpStream, rules: &Rules, dropped: &[&str]) -> io::Result<()> {
+    let mut reader = BufReader::new(client);
+    let headers = read_headers(&mut reader, dropped)?;
     let length = headers.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
@@ -52,6 +63,9 @@ fn forward(mut client: &TcpStream, rules: &Rules) -> io::Result<()> {
     let mut node = TcpStream::connect(addr)?;
     let headers = format!("{}\r\nconnection: close\r\n\r\n", headers.trim_end());
     node.write_all(&[headers.as_bytes(), &body].concat())?;
-    io::copy(&mut node, &mut client)?;
+
+    let mut response = BufReader::new(node);
+    client.write_all(read_headers(&mut response, dropped)?.as_bytes())?;
+    io::copy(&mut response, &mut client)?;
     client.shutdown(Shutdown::Write)
 }

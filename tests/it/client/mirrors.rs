@@ -259,6 +259,24 @@ fn a_mirror_leaves_a_node_of_the_old_history_behind() {
     });
 }
 
+/// Keeps out a client that knows its history from a header alone, and so mixes the keys of two.
+#[test]
+fn a_mirror_follows_another_history_behind_a_proxy_that_drops_headers() {
+    let [old, new] = [(); 2].map(|()| Cluster::start(1, 1, &[]));
+    old.nodes[0].write("", "m/old", 1);
+    for value in 0..3 {
+        new.nodes[0].write("", "m/new", value);
+    }
+    let balancer = Balancer::dropping(&["quorate-"], &old.nodes[0]);
+    run(async {
+        let mirror = builder([&balancer.url]).build().unwrap().mirror("m/").await.unwrap();
+
+        balancer.route("", &new.nodes[0]);
+        mirror.sync().await.unwrap();
+        assert_eq!(["m/old", "m/new"].map(|key| number(&mirror, key)), [None, Some(2)]);
+    });
+}
+
 /// Keeps out a mirror that stands still while it waits for the leader's version.
 #[test]
 fn a_mirror_follows_while_the_leader_is_out_of_reach() {

@@ -4,21 +4,28 @@
 //! version with the empty transaction. It is complete once a later poll of that history has reached that version.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
-use super::{State, SyncWaiter};
+use super::{Held, State, SyncWaiter};
 use crate::client::{Backoff, barrier};
 use crate::raw::{Attempts, Effect, Moment, Nodes};
-use crate::{Cause, Client, Entry, Error, Event, Result, Watch};
+use crate::{Cause, Client, Error, Event, Result, Watch};
 
 const SYNC_PERIOD: Duration = Duration::from_secs(2);
 /// How long a sync waits for the cluster's version before it polls again meanwhile. It would have to interrupt
 /// that poll, which costs a connection.
 const POLL_DELAY: Duration = Duration::from_millis(50);
+
+/// The response to the empty transaction.
+#[derive(Deserialize)]
+struct Present {
+    version: u64,
+    history_id: Option<String>,
+}
 
 pub(super) struct Keeper {
     nodes: Nodes,
@@ -38,13 +45,12 @@ impl Keeper {
         requests: mpsc::UnboundedReceiver<SyncWaiter>,
     ) -> Result<(watch::Receiver<State>, bool)> {
         let synced_at = Moment::now();
-        let present = client.call(client.deadline(), barrier).await?;
+        let present: Present = client.call(client.deadline(), barrier).await?.parse(Effect::Read)?;
 
         let mut watch = client.watch_prefix(prefix).initial().await?;
         watch.changes.is_quiet = true;
         let listing = watch.poll().await?;
-        let is_current =
-            watch.changes.has_reached(present.version(Effect::Read)?, present.history_id.as_deref());
+        let is_current = watch.changes.has_reached(present.version, present.history_id.as_deref());
 
         let entries = HashMap::with_capacity(listing.len());
         let mut loaded = State { entries, changes: 1, synced_at };
@@ -115,7 +121,8 @@ impl Keeper {
             never = follow_meanwhile => never,
         };
 
-        self.catch_up(response.version(Effect::Read)?, response.history_id.as_deref()).await?;
+        let present: Present = response.parse(Effect::Read)?;
+        self.catch_up(present.version, present.history_id.as_deref()).await?;
         self.state.send_modify(|state| state.synced_at = began_at);
         Ok(())
     }
@@ -165,9 +172,7 @@ impl State {
     fn apply(&mut self, events: Vec<Event>) {
         for Event { key, value, version, .. } in events {
             match value {
-                Some(value) => {
-                    self.entries.insert(key.clone(), Arc::new(Entry { key, value, version, ttl: None }))
-                }
+                Some(value) => self.entries.insert(key, Held { value, version }),
                 None => self.entries.remove(&key),
             };
         }

@@ -4,7 +4,6 @@ mod keeper;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -13,7 +12,7 @@ use tokio::time::timeout_at;
 use crate::client::Backoff;
 use crate::error::invalid;
 use crate::raw::Moment;
-use crate::{Cause, Client, Entry, Error, Result};
+use crate::{Cause, Client, Entry, Error, Result, Value};
 use keeper::Keeper;
 
 /// A copy of the keys with a prefix, which a task keeps current with a [watch](crate::Watch).
@@ -36,11 +35,22 @@ pub struct Mirror {
 type SyncWaiter = oneshot::Sender<Result<()>>;
 
 struct State {
-    /// The entries are shared, so that a listing copies and sorts them without holding the lock.
-    entries: HashMap<String, Arc<Entry>>,
+    entries: HashMap<String, Held>,
     changes: u64,
     /// The beginning of the last complete sync.
     synced_at: Moment,
+}
+
+/// It lies in the map's slot, so that a read waits for the memory of the key and of the value at the same time.
+struct Held {
+    value: Value,
+    version: u64,
+}
+
+impl Held {
+    fn entry(&self, key: &str) -> Entry {
+        Entry { key: key.to_owned(), value: self.value.clone(), version: self.version, ttl: None }
+    }
 }
 
 impl fmt::Debug for Mirror {
@@ -81,16 +91,15 @@ impl Mirror {
             return Err(invalid(format!("the key {key:?} is outside the mirror's prefix {:?}", self.prefix)));
         }
 
-        // The caller's key is in the processor's cache, and in a large mirror the entry's own is not.
-        let copy = |held: &Entry| Entry { key: key.to_owned(), value: held.value.clone(), ..*held };
-        Ok(self.state.borrow().entries.get(key).map(|held| copy(held)))
+        Ok(self.state.borrow().entries.get(key).map(|held| held.entry(key)))
     }
 
     /// All entries, in key order and as they were at one version.
     pub fn list(&self) -> Vec<Entry> {
-        let mut entries = Vec::from_iter(self.state.borrow().entries.values().cloned());
+        let mut entries =
+            Vec::from_iter(self.state.borrow().entries.iter().map(|(key, held)| held.entry(key)));
         entries.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        entries.into_iter().map(Arc::unwrap_or_clone).collect()
+        entries
     }
 
     /// It has every write that was acknowledged longer ago than this. It syncs every 2 s, so in a healthy

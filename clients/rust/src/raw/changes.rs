@@ -5,6 +5,7 @@
 //! One without a listing goes on only if a node knows that it has missed nothing.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub enum Start {
 }
 
 /// An event of `/watch`.
-#[derive(Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct Change {
     /// `put`, `delete` or `synced`.
     pub event: String,
@@ -54,11 +55,13 @@ pub struct Change {
 }
 
 impl Change {
-    fn parse(json: &str) -> Result<Change> {
-        let change = serde_json::from_str(json);
-        let unreadable =
-            |error| Error::new(Cause::Other, format!("the event is not one of a quorate node: {error}"));
-        Ok(Change { json: json.to_owned(), ..change.map_err(unreadable)? })
+    pub(super) fn parse(json: String) -> Result<Change> {
+        let change = serde_json::from_str(&json).map_err(Change::unreadable)?;
+        Ok(Change { json, ..change })
+    }
+
+    pub(super) fn unreadable(error: impl Display) -> Error {
+        Error::new(Cause::Other, format!("the event is not one of a quorate node: {error}"))
     }
 
     /// Identifies the write. The version alone does not, because a cluster that starts empty reuses versions.
@@ -89,7 +92,8 @@ pub struct Changes {
     listed_at: u64,
     /// A node has accepted `position`, so it is not that of a listing whose writes have vanished since.
     is_accepted: bool,
-    /// The history that `position` belongs to. A node with another one responds with 410.
+    /// The history that `position` belongs to. A node with another one responds with 410. A listing has it only
+    /// in a header, so behind a proxy that drops that, the next poll tells it.
     history_id: Option<String>,
     /// The round in flight, and the runtime that drives it. It outlives a caller that gives up, which would
     /// otherwise never get past a silent node. The mutex only makes it `Sync`.
@@ -217,7 +221,7 @@ impl Changes {
         });
         for key in gone.into_keys() {
             let delete = json!({"event": "delete", "key": key, "version": version});
-            changes.push(Change::parse(&delete.to_string())?);
+            changes.push(Change::parse(delete.to_string())?);
         }
         if self.position.is_some() {
             changes.sort_by_key(|change| change.version);
@@ -258,14 +262,16 @@ impl Page {
         Some(Page { changes: Vec::new(), version: resume_from, history_id: None, is_listing: false })
     }
 
-    fn of(response: Response, min_version: u64) -> Result<Page> {
+    fn of(mut response: Response, min_version: u64) -> Result<Page> {
         #[derive(Deserialize)]
         struct Body<'a> {
             #[serde(borrow)]
             events: Vec<&'a RawValue>,
             version: u64,
+            history_id: Option<String>,
         }
-        let Body { events, version } = response.parse(Effect::Read)?;
+        let mut changes = std::mem::take(&mut response.listed);
+        let Body { events, version, history_id } = response.parse(Effect::Read)?;
         if version < min_version {
             let error = Error::new(
                 Cause::Unavailable,
@@ -273,8 +279,11 @@ impl Page {
             );
             return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
         }
-        let changes = events.iter().map(|event| Change::parse(event.get())).collect::<Result<_>>()?;
-        Ok(Page { changes, version, history_id: response.history_id, is_listing: false })
+
+        for event in events {
+            changes.push(Change::parse(event.get().to_owned())?);
+        }
+        Ok(Page { changes, version, history_id, is_listing: false })
     }
 }
 
@@ -298,10 +307,11 @@ impl Source {
         let (due_at, mut purged) = (Instant::now() + wait, Vec::new());
         // After a position, every node has the same changes.
         let freshness = &Freshness::new(&self.nodes, position.is_none().then_some(&self.filter));
-        let race = Race::new(&self.nodes, self.nodes.in_order(), |mut transport: Transport, url| {
+        // Not as a header, which a proxy might drop.
+        let resumed = self.filter.clone().with("from", position).with("history_id", history_id);
+        let race = Race::new(&self.nodes, self.nodes.in_order(), |transport: Transport, url| {
             let wait = due_at.saturating_duration_since(Instant::now());
-            let query = self.filter.clone().with("from", position).with("wait", Some(millis(wait)));
-            transport.history_id.clone_from(&history_id);
+            let query = resumed.clone().with("wait", Some(millis(wait)));
             async move {
                 let _admission = freshness.admit(&transport, &url).await?;
                 NodeRequest::Get { path: "/watch", query }.send(&transport, &url).await
@@ -385,7 +395,7 @@ mod tests {
     fn a_fingerprint_ignores_only_line_breaks() {
         let fingerprint = |value: &str, version: u64| {
             let event = format!(r#"{{"event":"put","key":"k","value":{value},"version":{version}}}"#);
-            Change::parse(&event).unwrap().fingerprint()
+            Change::parse(event).unwrap().fingerprint()
         };
         let plain = fingerprint("[1,\n2]", 1);
         assert_eq!([fingerprint("[1,\r\n2]", 1), fingerprint("[1,\r2]", 1)], [plain; 2]);

@@ -2,12 +2,13 @@
 //! final.
 
 use serde::Deserialize;
+use serde_json::json;
 
-use super::{BaseUrl, Effect, Failure, QueryParams, Response, Transport};
+use super::{BaseUrl, Change, Effect, Failure, QueryParams, Response, Transport};
 use crate::error::{Cause, Error, Result};
 
-/// Returns the listing and its `synced` as the response of a long poll, or the node's error. It is all or nothing, so that the next node
-/// can be asked without a key being delivered twice.
+/// Returns the response of a long poll with `synced` alone and the keys in `listed`, or the node's error. It is
+/// all or nothing, so that the next node can be asked without a key being delivered twice.
 pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryParams) -> Result<Response> {
     let (query, failed) =
         (filter.with("initial", Some(true)), |failure: Failure| failure.error(url, Effect::Read));
@@ -15,10 +16,15 @@ pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryPara
     if stream.status() != 200 {
         return transport.step(transport.read(stream)).await.map_err(failed)?.check_origin(url, Effect::Read);
     }
+
     let mut listing = InitialListing::default();
     while let Ok(Some(chunk)) = transport.step(transport.chunk(&mut stream)).await {
-        if let Some(body) = listing.take(&chunk) {
-            return Ok(Response { body: body.into(), ..Response::begun(&stream) });
+        if let Some(version) = listing.take(&chunk)? {
+            let history_id = stream.headers().get("quorate-history-id").and_then(|id| id.to_str().ok());
+            let synced = format!(r#"{{"event":"synced","version":{version}}}"#);
+            let body =
+                format!(r#"{{"events":[{synced}],"version":{version},"history_id":{}}}"#, json!(history_id));
+            return Ok(Response { body: body.into(), listed: listing.puts, ..Response::begun(&stream) });
         }
     }
     Err(Error::new(Cause::Unavailable, format!("{url}: the listing ended before it was complete")))
@@ -30,49 +36,56 @@ struct InitialListing {
     /// The line that has not ended yet.
     line: Vec<u8>,
     /// The name and the data of the event that has not ended yet.
-    name: String,
-    data: String,
-    /// The JSON of the events so far, each with a comma after it.
-    events: String,
+    name: Vec<u8>,
+    data: Vec<u8>,
+    puts: Vec<Change>,
 }
 
 impl InitialListing {
-    /// Returns the body of the response once the listing is complete.
-    fn take(&mut self, chunk: &[u8]) -> Option<String> {
-        chunk.split_inclusive(|byte| *byte == b'\n').find_map(|part| {
-            if !part.ends_with(b"\n") {
-                self.line.extend_from_slice(part);
-                return None;
-            }
+    /// Returns the version of the listing once that is complete.
+    fn take(&mut self, chunk: &[u8]) -> Result<Option<u64>> {
+        let mut start = 0;
+        for end in memchr::memchr_iter(b'\n', chunk) {
+            let part = &chunk[start..=end];
+            start = end + 1;
 
             let begun = std::mem::take(&mut self.line);
             let line = if begun.is_empty() { part } else { &[&begun, part].concat() };
-            self.take_line(&String::from_utf8_lossy(line))
-        })
+            if let Some(name) = line.strip_prefix(b"event: ") {
+                name.trim_ascii_end().clone_into(&mut self.name);
+            } else if let Some(data) = line.strip_prefix(b"data: ") {
+                self.data.extend_from_slice(data);
+            } else if line == b"\n"
+                && let Some(version) = self.end_event()?
+            {
+                return Ok(Some(version));
+            }
+        }
+        self.line.extend_from_slice(&chunk[start..]);
+        Ok(None)
     }
 
-    fn take_line(&mut self, line: &str) -> Option<String> {
+    /// Returns the version of `synced`.
+    fn end_event(&mut self) -> Result<Option<u64>> {
         #[derive(Deserialize)]
         struct SyncedFields {
             version: u64,
         }
-        if let Some(name) = line.strip_prefix("event: ") {
-            name.trim_end().clone_into(&mut self.name);
-        } else if let Some(data) = line.strip_prefix("data: ") {
-            self.data.push_str(data);
-        } else if line == "\n" {
-            let (name, data) = (std::mem::take(&mut self.name), std::mem::take(&mut self.data));
-            if name == "synced" {
-                let (events, SyncedFields { version }) = (&self.events, serde_json::from_str(&data).ok()?);
-                return Some(format!(
-                    r#"{{"events":[{events}{{"event":"synced","version":{version}}}],"version":{version}}}"#
-                ));
-            }
-            // Spliced as text, so that the value stays as it was written.
-            let fields = data.trim_end().strip_prefix('{').filter(|_| name == "put")?;
-            self.events.extend([r#"{"event":"put","#, fields, ","]);
+        if self.name == b"synced" {
+            let SyncedFields { version } = serde_json::from_slice(&self.data).map_err(Change::unreadable)?;
+            return Ok(Some(version));
         }
-        None
+
+        // Spliced as text, so that the value stays as it was written.
+        if self.name == b"put"
+            && let Some(fields) = self.data.trim_ascii_end().strip_prefix(b"{")
+        {
+            let json = String::from_utf8([br#"{"event":"put","#, fields].concat());
+            self.puts.push(Change::parse(json.map_err(Change::unreadable)?)?);
+        }
+        self.name.clear();
+        self.data.clear();
+        Ok(None)
     }
 }
 
@@ -84,12 +97,12 @@ mod tests {
     fn the_listing_ends_at_synced_wherever_the_chunks_end() {
         let stream = "retry: 1000\n\nevent: put\ndata: {\"key\":\"ü\",\"value\":[1.0,\ndata: 2],\"version\":3}\n\n\
                       id: 7\nevent: synced\ndata: {\"version\":7}\n\nid: 8\nevent: put\ndata: {\"key\":\"later\"}\n\n";
-        let expected = "{\"events\":[{\"event\":\"put\",\"key\":\"ü\",\"value\":[1.0,\n2],\"version\":3},\
-                        {\"event\":\"synced\",\"version\":7}],\"version\":7}";
+        let expected = "{\"event\":\"put\",\"key\":\"ü\",\"value\":[1.0,\n2],\"version\":3}";
         for size in 1..=stream.len() {
             let mut listing = InitialListing::default();
-            let body = stream.as_bytes().chunks(size).find_map(|chunk| listing.take(chunk));
-            assert_eq!(body.as_deref(), Some(expected), "chunks of {size}");
+            let version = stream.as_bytes().chunks(size).find_map(|chunk| listing.take(chunk).unwrap());
+            let puts = Vec::from_iter(listing.puts.iter().map(|put| put.json.as_str()));
+            assert_eq!((version, puts), (Some(7), vec![expected]), "chunks of {size}");
         }
     }
 }

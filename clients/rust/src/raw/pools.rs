@@ -8,7 +8,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 pub(super) struct Pools {
-    /// The pool of the next runtime. It is built ahead, because a file that is a pipe cannot be read again.
+    /// The pool of the next runtime. It is built ahead, so that a wrong file shows before any request.
     spare: Option<reqwest::Client>,
     /// A task of the runtime owns its pool, until the runtime ends or the sender is dropped.
     by_runtime: HashMap<Id, (Weak<reqwest::Client>, oneshot::Sender<()>)>,

@@ -6,8 +6,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::transport::HISTORY_ID;
-use super::{BaseUrl, Effect, Transport};
+use super::{BaseUrl, Change, Effect, Transport};
 use crate::error::{Cause, Error, Hint, Rejection, Result};
 
 /// The advice after an unknown outcome.
@@ -19,8 +18,8 @@ pub(super) const MAY_BE_MADE: &str =
 pub struct Response {
     pub status: u16,
     pub body: Bytes,
-    /// The history that the versions of a listing, a watch or a barrier belong to.
-    pub(crate) history_id: Option<String>,
+    /// The keys of a watch's listing. They are parsed while the node is still sending, and are not in the body.
+    pub(super) listed: Vec<Change>,
     /// Where a redirect leads.
     pub(super) location: Option<String>,
 }
@@ -40,7 +39,7 @@ struct ErrorBody {
 
 impl Response {
     pub fn new(status: u16, body: Bytes) -> Response {
-        Response { status, body, history_id: None, location: None }
+        Response { status, body, listed: Vec::new(), location: None }
     }
 
     /// All but the body.
@@ -49,7 +48,7 @@ impl Response {
         Response {
             status: response.status().as_u16(),
             body: Bytes::new(),
-            history_id: header(HISTORY_ID),
+            listed: Vec::new(),
             location: if response.status().is_redirection() { header("location") } else { None },
         }
     }

@@ -22,7 +22,6 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY_AGE: &str = "quorate-retry-age";
 const CLUSTER_ID: &str = "quorate-cluster-id";
-pub(super) const HISTORY_ID: &str = "quorate-history-id";
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,9 +87,8 @@ pub struct Transport {
     pub(crate) timeout: Duration,
     /// The files that `build` reads, as they were last seen.
     files: Arc<Mutex<Vec<(PathBuf, Stamp)>>>,
-    /// A node of another cluster, or with another history, rejects the request.
+    /// A node of another cluster rejects the request.
     pub(super) cluster_id: Option<String>,
-    pub(super) history_id: Option<String>,
     /// For a retry: the time since the first attempt that may be stored was sent.
     pub(super) retry_age: Option<Duration>,
     /// Set whenever a part of a response arrives.
@@ -130,7 +128,6 @@ impl Transport {
             timeout,
             files: Arc::default(),
             cluster_id: None,
-            history_id: None,
             retry_age: None,
             has_progressed: None,
             keeps_alive: true,
@@ -244,10 +241,8 @@ impl Transport {
     }
 
     async fn begin(&self, mut request: RequestBuilder) -> reqwest::Result<reqwest::Response> {
-        for (name, id) in [(CLUSTER_ID, &self.cluster_id), (HISTORY_ID, &self.history_id)] {
-            if let Some(id) = id {
-                request = request.header(name, id);
-            }
+        if let Some(id) = &self.cluster_id {
+            request = request.header(CLUSTER_ID, id);
         }
         if let Some(age) = self.retry_age {
             request = request.header(RETRY_AGE, (age.as_millis() + 1).to_string());

@@ -84,10 +84,11 @@ class Cursor:
         return self.history_id is not None and history_id not in (None, self.history_id)
 
     def _poll(self, end: float, needs_history: bool) -> Steps[Page]:
-        query = {**self._keys, "from": self.position}
+        # The history is no header, which a proxy might drop.
+        query = {**self._keys, "from": self.position, "history_id": self.history_id}
         # A caller that cancels its polls might never sit out a wait for a frozen node.
         grace = math.inf if needs_history else 0 if self._is_in_doubt else 1
-        request = Request("/watch", query, history_id=self.history_id, purged_grace=grace)
+        request = Request("/watch", query, purged_grace=grace)
 
         # Only a poll that does not wait tells a frozen node from one without changes, before it is cancelled again.
         until, self._is_in_doubt = now() if self._is_in_doubt else end, True

@@ -39,8 +39,6 @@ class Request:
     is_listing: bool = False
     # It is a long poll, which a node may hold until then.
     waits_until: float | None = None
-    # The history that the position of a long poll belongs to.
-    history_id: str | None = None
     # After a 410, for how long it is worth waiting for a silent node that may have the changes.
     purged_grace: float = 0
     # A 400 ends the call even though another attempt may be applied. The caller settles that one.
@@ -84,8 +82,6 @@ class Request:
             headers["prefer"] = "return=minimal"
         if node.cluster_id:
             headers["quorate-cluster-id"] = node.cluster_id
-        if self.history_id:
-            headers["quorate-history-id"] = self.history_id
 
         until = SYNCED if self.is_listing else None
         query = query and "?" + query[1:]
