@@ -61,7 +61,8 @@ def test_a_watch_notices_another_history_behind_a_proxy_that_drops_headers(conne
                 connect([old.url]).put(key + "old", value)
 
             proxy.rewrite = lambda path: old.url + path
-            assert {(event.kind, event.key) for event in watch.poll()} == {("put", key + "old"), ("delete", key + "new")}
+            events = [(event.kind, event.key) for event in watch.poll()]
+            assert events == [("put", key + "old"), ("delete", key + "new")]
 
 
 def forget_history(cluster, node):
