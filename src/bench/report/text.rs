@@ -169,8 +169,12 @@ fn rows(figures: &[QuorumFigures], settings: &Settings) -> Vec<Vec<String>> {
     // Nothing is delayed in raft mode: what is left are the figures of the writes themselves.
     if settings.mode == Mode::Quorum {
         columns.extend::<[Column; 5]>([
-            (["ideal", "p50 ms"], |row| millis(row.ideal.map(|ideal| ideal.p50_us))),
-            (["above", "ideal"], |row| more_millis(row.p50_above_ideal_us)),
+            (["ideal", "mean ms"], |row| millis(row.ideal.map(|ideal| ideal.mean_us))),
+            (["above", "ideal"], |row| {
+                more_millis(
+                    row.latency.zip(row.ideal).map(|(latency, ideal)| latency.mean_us - ideal.mean_us),
+                )
+            }),
             (["delay", "drawn"], |row| millis(row.delay.map(|delay| delay.asked_mean_us))),
             (["delay", "real"], |row| millis(row.delay.map(|delay| delay.injected_mean_us))),
             (["delay", "p99 ms"], |row| {
@@ -241,10 +245,10 @@ mod tests {
 1,000 writes of 64 bytes on 100 keys for each quorum; 16 at a time
 a cluster of its own: a leader and 5 followers, 0.1 to 1 ms delay to each
 
-         mean    p50    p95    p99                     ideal   above  delay  delay   delay
-quorum     ms     ms     ms     ms  writes/s  errors  p50 ms   ideal  drawn   real  p99 ms
-     1  0.500  0.500  0.950  0.990    12,346       0   0.400  -0.002      -      -       -
-     2  1.001  1.000  1.901  1.981    12,346       0   0.400  -0.002      -      -       -
+         mean    p50    p95    p99                      ideal   above  delay  delay   delay
+quorum     ms     ms     ms     ms  writes/s  errors  mean ms   ideal  drawn   real  p99 ms
+     1  0.500  0.500  0.950  0.990    12,346       0    0.300  +0.200      -      -       -
+     2  1.001  1.000  1.901  1.981    12,346       0    0.300  +0.701      -      -       -
 
 every follower equals the leader after each quorum: 100 keys, values and versions (waited at most 4 ms)
 the load took 0.02 s CPU, 10.0 µs a write; all nodes together 0.05 s, 25.0 µs a write
