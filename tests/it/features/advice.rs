@@ -292,6 +292,25 @@ fn a_leader_with_another_token_is_corrected_and_its_followers_keep_running() {
     assert_healthy_with(&cluster, &["k"]);
 }
 
+/// Keeps out "try again" for a change that cannot succeed, and a leader that seems to ignore its new setting.
+#[test]
+fn an_outage_explains_why_a_lower_write_quorum_does_not_end_it() {
+    let mut durable = Durable::started(3, 2, &[("CLUSTER_TOKEN", "")]);
+    durable.leader().write_eventually("k", [1]);
+    durable.cluster.converged(&durable.all());
+    durable.cluster.kill(&[2, 3]);
+    says(durable.leader(), "/message", "1 of 3 followers are up");
+
+    let (status, body) = durable.leader().text("PUT", "/config", Some(r#"{"write_quorum":1}"#));
+    assert!(status == 503 && body.contains("needs the old quorum") && body.contains("?quorum=1,"), "{body}");
+    durable.leader().write("?quorum=1", "k", [2]);
+
+    durable.cluster.kill(&[0]);
+    durable.cluster.nodes[0].set("WRITE_QUORUM", "1");
+    durable.cluster.restart(&[0]);
+    says(durable.leader(), "/writes/detail", "the data was written with WRITE_QUORUM 2, so it takes 2");
+}
+
 /// Keeps out four forced recoveries in one output, and the leader's own epoch next to the one to give up.
 #[test]
 fn a_leader_that_waits_gives_each_remedy_once_and_both_lead_out() {

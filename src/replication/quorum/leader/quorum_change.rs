@@ -30,8 +30,7 @@ impl Leader {
         }
 
         let deadline = Instant::now() + self.settings.limits.write_timeout;
-        let larger = before.max(quorum);
-        self.begin_change(quorum, larger)?;
+        self.begin_change(before, quorum)?;
 
         let is_ready = |core: &Core| {
             self.check_serving(core).map_err(Waited::NotServing)?;
@@ -42,7 +41,7 @@ impl Leader {
         let round = self.end_change(waited.is_ok());
         match waited {
             Ok(()) => tracing::info!(before, now = quorum, "the write quorum was changed"),
-            Err(Waited::Deadline { .. }) => return Err(too_few(larger)),
+            Err(Waited::Deadline { .. }) => return Err(self.too_few(&self.core.lock(), before, quorum)),
             Err(Waited::Overloaded(unavailable) | Waited::NotServing(unavailable)) => {
                 return Err(unavailable);
             }
@@ -56,11 +55,12 @@ impl Leader {
         }
     }
 
-    fn begin_change(&self, quorum: usize, larger: usize) -> Result<(), Unavailable> {
+    fn begin_change(&self, before: usize, quorum: usize) -> Result<(), Unavailable> {
         let core = &mut *self.core.lock();
         self.check_serving(core)?;
         // Otherwise the next write would be rejected.
-        self.check_followers(core, larger)?;
+        let larger = before.max(quorum);
+        self.check_followers(core, larger).map_err(|_| self.too_few(core, before, quorum))?;
         self.check_disks(core, larger, self.default_durability())?;
 
         let wanted = core.record.begin_change(quorum, core.version);
@@ -78,12 +78,26 @@ impl Leader {
         self.wake_links(wanted);
         record.round()
     }
-}
 
-fn too_few(needed: usize) -> Unavailable {
-    let message = format!(
-        "the write quorum stays as it is: fewer than {needed} followers have recorded the change and hold all writes within \
-         WRITE_TIMEOUT; try again when more are up"
-    );
-    Unavailable::new(Reason::FollowersDown, message)
+    /// Explains why W cannot change from `before` to `wanted`.
+    fn too_few(&self, core: &Core, before: usize, wanted: usize) -> Unavailable {
+        let up = self.members(core).iter().filter(|progress| progress.is_serving()).count();
+        let needed = before.max(wanted);
+        let cause = if up < needed {
+            format!("only {up} of {} are up and in sync. Start the others", self.follower_count())
+        } else {
+            "fewer have recorded it and hold all writes within WRITE_TIMEOUT. Try again".to_owned()
+        };
+
+        let mut message = format!(
+            "the write quorum stays at {before}: a change needs the old quorum as well as the new one, so {needed} \
+             followers, but {cause}"
+        );
+        if (1..before).contains(&up) {
+            let fewer = up.min(wanted);
+            message +=
+                &format!(". Until then, a write can ask for ?quorum={fewer}, at a higher risk of loss");
+        }
+        Unavailable::new(Reason::FollowersDown, message)
+    }
 }

@@ -175,8 +175,8 @@ fn lack_of_vouchers(old: &Membership, answers: &Answers) -> Option<Lack> {
     };
     (have < needed).then(|| Lack {
         what: format!(
-            "{have} of {} followers responded with data; with {} it takes {needed} to be sure that no acknowledged write \
-             is missing, in memory or on disk",
+            "{have} of {} followers responded with data; the data was written with {}, so it takes {needed} to be \
+             sure that no acknowledged write is missing, in memory or on disk",
             seats.len(),
             quorum()
         ),

@@ -174,7 +174,7 @@ fn a_wait_names_both_quorums_that_are_on_record() {
 
     let with_former = [survivors, vec![holder(5, 9, 0, &[before])]].concat();
     let wait = decide_all(&membership(0..6, 4), with_former, true).unwrap_err();
-    assert!(wait.why.cause.contains("both WRITE_QUORUM 4 and 5 on record it takes 3"), "{}", wait.why);
+    assert!(wait.why.cause.contains("both WRITE_QUORUM 4 and 5 on record, so it takes 3"), "{}", wait.why);
 }
 
 /// Shows Q10.
