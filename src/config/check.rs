@@ -71,8 +71,8 @@ pub(super) fn check(raw: &RawConfig, errors: ConfigErrors, available: usize) -> 
     security.closes_without_file = check.closes_without_file(&security);
     check.check_security(&security, role != Some(NodeRole::Member) || check.given(&PEERS).is_some());
     let advertise = check.advertise(role, host);
-    let limits = check.limits(role);
-    let leader = check.leader(role, &limits);
+    let mut limits = check.limits(role);
+    let leader = check.leader(role, &mut limits);
     check.not_its_own_follower(&leader, host, port, advertise.as_ref());
     let data_dir = check.data_dir(role, &node_id);
     let member = check.member(role, data_dir.clone().unwrap_or_default(), limits.heartbeat_interval);
@@ -296,7 +296,8 @@ impl Check<'_> {
     }
 
     /// A leader's settings; of a follower only their form is checked, and that `FOLLOWERS` is not among them.
-    fn leader(&mut self, role: Option<NodeRole>, limits: &Limits) -> LeaderConfig {
+    /// A `WRITE_TIMEOUT` that is not set grows with `MAX_DELAY`.
+    fn leader(&mut self, role: Option<NodeRole>, limits: &mut Limits) -> LeaderConfig {
         let followers = match role {
             Some(NodeRole::Follower) if self.given(&FOLLOWERS).is_some() => {
                 let value = self.given(&FOLLOWERS);
@@ -332,6 +333,10 @@ impl Check<'_> {
             let longest = format_duration(max_delay);
             (format!("it is above MAX_DELAY, which is {longest}"), longest)
         });
+        // At a follower too, which may share the leader's environment, and relays requests to it.
+        if role != Some(NodeRole::Member) && self.given(&WRITE_TIMEOUT).is_none() {
+            limits.write_timeout = limits.write_timeout.max(2 * max_delay);
+        }
         self.rule([&MAX_DELAY, &WRITE_TIMEOUT], max_delay < limits.write_timeout, || {
             let timeout = format_duration(limits.write_timeout);
             let problem = format!("it must be below WRITE_TIMEOUT, which is {timeout}, or writes time out");

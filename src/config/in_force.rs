@@ -62,6 +62,7 @@ fn default_of(setting: &Setting, config: &Config) -> String {
         (name, _) if name == NODE_ID.name => config.node_id.clone(),
         (name, _) if name == ADVERTISE.name => "(the address it listens on)".to_owned(),
         (name, _) if name == HEARTBEAT_INTERVAL.name => format_duration(config.limits.heartbeat_interval),
+        (name, _) if name == WRITE_TIMEOUT.name => format_duration(config.limits.write_timeout),
         (name, _) if name == DATA_DIR.name => {
             config.data_dir.clone().unwrap_or_default().display().to_string()
         }

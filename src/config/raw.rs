@@ -99,7 +99,7 @@ settings! {
     }
 
     "Timeouts" {
-        write_timeout WRITE_TIMEOUT = "2s", "2s", "time for a write to reach its quorum";
+        write_timeout WRITE_TIMEOUT = "2s", "2s", "time for a write to reach its quorum. In quorum mode, the default is twice MAX_DELAY if that is longer";
         read_timeout READ_TIMEOUT = "2s", "2s", "longest wait of a read";
         heartbeat_interval HEARTBEAT_INTERVAL = "100ms", "100ms", "time between heartbeats, and until one counts as missed. In raft mode the default is 50ms, and it must be below ELECTION_TIMEOUT_MIN";
         max_missed_heartbeats MAX_MISSED_HEARTBEATS = "5", "5", "missed heartbeats in a row after which a follower is down";

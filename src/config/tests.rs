@@ -139,7 +139,7 @@ fn every_other_wrong_setting_is_refused_by_name() {
         (LEADER, &[("LOG", "loud,quorate[span]=info")], "LOG"),
         (LEADER, &[("MAX_CONNECTIONS", "31")], "MAX_CONNECTIONS"),
         (LEADER, &[("CONSUL_API", "1"), ("MAX_TAIL", "2")], "CONSUL_API"),
-        (LEADER, &[("MAX_DELAY", "2s")], "MAX_DELAY"),
+        (LEADER, &[("MAX_DELAY", "2s"), ("WRITE_TIMEOUT", "2s")], "MAX_DELAY"),
         (LEADER, &[("WRITE_TIMEOUT", "0s")], "WRITE_TIMEOUT"),
         (LEADER, &[("MAX_KEY_BYTES", "0")], "MAX_KEY_BYTES"),
         (LEADER, &[("MAX_BODY_BYTES", "1Mbit")], "MAX_BODY_BYTES"),
@@ -406,6 +406,23 @@ fn the_settings_in_force_have_every_name_and_no_secret() {
     assert_eq!(value("WRITE_TIMEOUT"), ("2s", true));
     assert_eq!(value("CLUSTER_TOKEN"), ("(set, not shown)", false));
     assert!(!format!("{all:?}").contains("hunter2"));
+}
+
+/// Keeps out a `MAX_DELAY` that needs a second setting, which compose has under another name.
+#[test]
+fn an_unset_write_timeout_is_at_least_twice_the_longest_delay() {
+    for role in [LEADER, FOLLOWER] {
+        for (max_delay, given, expected) in
+            [("100ms", "", "2s"), ("1s", "", "2s"), ("2s", "", "4s"), ("1m", "", "2m"), ("2s", "3s", "3s")]
+        {
+            let vars = [role, &[("MAX_DELAY", max_delay), ("WRITE_TIMEOUT_IF_UNSET", given)]].concat();
+            let loaded = Loaded::new(BTreeMap::new(), &vars).unwrap();
+            let shown = loaded.in_force.iter().find(|one| one.name == WRITE_TIMEOUT.name).unwrap();
+
+            assert_eq!(Ok(loaded.config.limits.write_timeout), parse_duration(expected), "{vars:?}");
+            assert_eq!(parse_duration(&shown.value), parse_duration(expected), "{vars:?}");
+        }
+    }
 }
 
 #[test]
