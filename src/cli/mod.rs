@@ -47,7 +47,8 @@ enum CliCommand {
     /// Run a local cluster, with a process for each node
     ///
     /// It prints a dashboard link that logs in. Type `kill NAME` to crash a node, and `start NAME` to start it again with its
-    /// port and its data directory. Ctrl-C stops the cluster.
+    /// port and its data directory. Ctrl-C stops the cluster. If a node is not ready after 3 s, it prints the reason and the token,
+    /// and keeps waiting.
     Cluster(commands::cluster::ClusterArgs),
     #[cfg(feature = "bench")]
     /// Measure the write latency of each quorum

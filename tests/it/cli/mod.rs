@@ -3,6 +3,7 @@
 
 pub(crate) mod bulk;
 pub(crate) mod cluster_input;
+mod cluster_start;
 pub(crate) mod commands;
 mod deletes;
 pub(crate) mod doctor;
@@ -129,34 +130,6 @@ fn a_port_in_use_is_named_and_ends_with_code_2() {
     assert!(stderr.contains(&format!("port {port} is already in use")), "{stderr}");
 }
 
-/// Keeps out a sweep of `WRITE_QUORUM` that measures one quorum.
-#[test]
-fn cluster_and_bench_name_the_variables_that_they_ignore() {
-    let env = [
-        ("WRITE_QUORUM", "1"),
-        ("MAX_DELAY", "1s"),
-        ("READ_TIMEOUT", "9s"),
-        ("CLUSTER_TOKEN", "a"),
-        ("LOG", ""),
-    ];
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let cluster = format!("cluster --base-port {}", taken.local_addr().unwrap().port());
-    let bench = "bench --follower-count 1 --writes 1 --repeats 1 --warmup 0";
-
-    turns::take_one();
-    for (command, option) in [(&*cluster, "--write-quorum"), (bench, "--quorums")] {
-        let (_, _, stderr) = run(&Vec::from_iter(command.split(' ')), &env);
-        assert_eq!(
-            Vec::from_iter(stderr.lines().filter_map(|line| line.strip_prefix("the variable "))),
-            [
-                &format!("WRITE_QUORUM is ignored: use {option}"),
-                "MAX_DELAY is ignored: use --max-delay",
-                "READ_TIMEOUT is ignored: it is for `quorate serve`"
-            ]
-        );
-    }
-}
-
 #[test]
 fn a_cluster_on_taken_ports_starts_nothing() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -175,6 +148,7 @@ fn arguments_that_make_no_sense_end_with_code_2() {
         &["cluster", "--mode", "paxos"],
         &["cluster", "--mode", "raft", "--nodes", "0"],
         &["cluster", "--min-delay", "5"],
+        &["cluster", "--temporary", "--base-port", "65531"],
         &["cluster", "--min-delay", "2ms", "--max-delay", "1ms"],
         &["put", "k", "hello"],
         &["put", "k", "1", "--quorum", "-1"],

@@ -34,7 +34,8 @@ impl LocalCluster {
         LocalCluster::run(command)
     }
 
-    pub(crate) fn run(mut command: Command) -> LocalCluster {
+    /// Starts it, and does not wait until it is ready.
+    pub(crate) fn spawn(mut command: Command) -> LocalCluster {
         turns::take_one();
         let mut child =
             command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary starts");
@@ -50,8 +51,11 @@ impl LocalCluster {
             });
         }
         drop(send);
-        let mut cluster =
-            LocalCluster { child, lines, nodes: Vec::new(), token: String::new(), printed: Vec::new() };
+        LocalCluster { child, lines, nodes: Vec::new(), token: String::new(), printed: Vec::new() }
+    }
+
+    pub(crate) fn run(command: Command) -> LocalCluster {
+        let mut cluster = LocalCluster::spawn(command);
         let printed = cluster.read_to("Ctrl-C stops it.");
         for line in &printed {
             if let [id, url, "process", pid] = line.split_whitespace().collect::<Vec<_>>()[..] {

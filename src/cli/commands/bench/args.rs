@@ -6,12 +6,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use clap::builder::RangedU64ValueParser;
 
 use crate::address::PeerUrl;
 use crate::bench::ideal::Uniform;
 use crate::bench::load::{KEY_PREFIX, RunLength};
 use crate::bench::{MeasuredNodes, Settings, TimePlan};
+use crate::cli::commands::cluster::choose_delays;
+use crate::cli::commands::cluster::variables::{check_unprotected, default_from, remark_ignored_settings};
 use crate::cli::remote::Identity;
 use crate::config::parse_duration;
 use crate::mode::{Durability, Mode};
@@ -21,8 +24,6 @@ const MAX_FOLLOWERS: u64 = 64;
 const DEFAULT_FOLLOWERS: u64 = 5;
 /// Members of a cluster of its own in raft mode, unless another number is asked for.
 const DEFAULT_MEMBERS: u64 = 5;
-/// `MIN_DELAY` and `MAX_DELAY` of a cluster of its own.
-const DEFAULT_DELAY: Uniform = Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) };
 /// The time of a run whose length is not named.
 const DEFAULT_TIME: Duration = Duration::from_secs(20);
 /// The parts of a length that is named in part.
@@ -36,7 +37,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true, default_value_t = Mode::Quorum)]
     pub mode: Mode,
     /// Quorum mode: the durability of the writes, or both in turn. Gives the nodes of its own cluster disks, in TMPDIR
-    /// [default: memory, whatever the cluster's DURABILITY; its own has no disks]
+    /// [default: $DURABILITY, or memory without disks; with --leader, memory]
     #[arg(long, value_enum, ignore_case = true)]
     pub durability: Option<Durabilities>,
     /// Repetitions of each quorum. The quorums take turns, and the report shows the spread [default: as many short
@@ -94,10 +95,10 @@ pub(crate) struct BenchArgs {
     /// Members of its own cluster in raft mode, the leader included [default: 5]
     #[arg(long, value_name = "N", value_parser = count(2, MAX_FOLLOWERS + 1), conflicts_with = "leader")]
     pub nodes: Option<u64>,
-    /// Shortest delay injected before a message to a follower [default: 0.1ms; with --leader it only sets the ideal, and defaults to the leader's]
+    /// Shortest delay injected before a message to a follower [default: $MIN_DELAY, or 0.1ms; with --leader it only sets the ideal, and defaults to the leader's]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub min_delay: Option<Duration>,
-    /// Longest delay injected before a message to a follower [default: 1ms; with --leader it only sets the ideal, and defaults to the leader's]
+    /// Longest delay injected before a message to a follower [default: $MAX_DELAY, or 1ms; with --leader it only sets the ideal, and defaults to the leader's]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_delay: Option<Duration>,
 
@@ -118,7 +119,7 @@ pub(crate) struct BenchArgs {
 }
 
 /// The value of `--durability`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Durabilities {
     Memory,
     Disk,
@@ -179,6 +180,26 @@ pub(super) struct Plan {
 }
 
 impl BenchArgs {
+    /// Takes the settings for a cluster of its own from the environment, and remarks on all others.
+    pub(super) fn take_variables(&mut self) -> Result<(), String> {
+        if !self.tls {
+            check_unprotected()?;
+        }
+
+        if self.mode == Mode::Quorum {
+            default_from("MIN_DELAY", &mut self.min_delay, parse_duration)?;
+            default_from("MAX_DELAY", &mut self.max_delay, parse_duration)?;
+            default_from("DURABILITY", &mut self.durability, |text| {
+                Durabilities::from_str(text, true).map_err(|_| "must be memory, disk or both".to_owned())
+            })?;
+        }
+
+        // The image sets the address, which changes no result.
+        let options = [("WRITE_QUORUM", "--quorums"), ("FOLLOWERS", "--follower-count")];
+        remark_ignored_settings(self.mode, &options, &["HOST", "PORT"]);
+        Ok(())
+    }
+
     /// Checks that the flags fit together, and makes a plan of them.
     pub(super) fn check(&self) -> Result<Plan, String> {
         let (own_followers, other_modes) = match self.mode {
@@ -222,14 +243,8 @@ impl BenchArgs {
             (MeasuredCluster::Foreign { .. }, None, _) | (MeasuredCluster::Foreign { .. }, _, None) => {
                 return Err("--min-delay and --max-delay of another cluster go together".into());
             }
-            (_, min, max) => Some(Uniform {
-                min: min.unwrap_or_else(|| DEFAULT_DELAY.min.min(max.unwrap_or(DEFAULT_DELAY.min))),
-                max: max.unwrap_or_else(|| DEFAULT_DELAY.max.max(min.unwrap_or(DEFAULT_DELAY.max))),
-            }),
+            (_, min, max) => Some(choose_delays(min, max).map(|(min, max)| Uniform { min, max })?),
         };
-        if let Some(Uniform { min, max }) = delay.filter(|delay| delay.min > delay.max) {
-            return Err(format!("--min-delay {min:?} is above --max-delay {max:?}"));
-        }
         let writes = RunLength::Requests(self.writes.unwrap_or(DEFAULT_WRITES));
         let amount = self.duration.map_or(writes, RunLength::Duration);
         let by_time =
@@ -321,7 +336,8 @@ mod tests {
     fn without_flags_it_is_as_documented() {
         let (args, plan) = read("").unwrap();
         assert_eq!(plan.target, MeasuredCluster::Own { followers: 5 });
-        assert_eq!((plan.by_time.unwrap().total.as_secs(), plan.delay), (20, Some(DEFAULT_DELAY)));
+        let delay = Uniform { min: Duration::from_micros(100), max: Duration::from_millis(1) };
+        assert_eq!((plan.by_time.unwrap().total.as_secs(), plan.delay), (20, Some(delay)));
         assert_eq!((args.writers, args.keys, args.value_bytes), (16, 100, 64));
         assert_eq!(args.quorums_of(5).unwrap(), [1, 2, 3, 4, 5]);
     }

@@ -15,13 +15,15 @@ use indicatif::{HumanDuration, ProgressBar, ProgressStyle};
 
 pub(crate) use args::BenchArgs;
 
-use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary, remark_ignored_settings};
+use super::cluster::variables::OF_QUORUM_MODE;
+use super::cluster::{ClusterOptions, LocalCluster, Ports, Secrets, Temporary};
 use crate::bench::ideal::Uniform;
 use crate::bench::machine::{self, MachineInfo};
 use crate::bench::{BenchProgress, MeasuredNodes, PAGE, QUESTION_TIMEOUT, Report, measure};
 use crate::cli::output::{remark, shell_word};
 use crate::cli::process::signals::StopSignals;
 use crate::cli::{CliError, print};
+use crate::config::env_value;
 use crate::mode::Mode;
 use crate::wire::HttpClient;
 use args::{MeasuredCluster, Plan};
@@ -40,17 +42,15 @@ pub(crate) async fn run(args: BenchArgs) -> Result<(), CliError> {
 }
 
 /// Runs it and writes its files. What is to be printed, however it ends, is in `text`.
-async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
+async fn bench(mut args: BenchArgs, text: &mut String) -> Result<(), CliError> {
+    let is_own = args.leader.is_none();
+    if is_own {
+        args.take_variables().map_err(CliError::Usage)?;
+    }
     let plan = args.check().map_err(CliError::Usage)?;
     let mut output =
         ReportOutput::open(args.json.as_deref(), args.report.as_deref()).map_err(CliError::Usage)?;
     let mut interrupt = StopSignals::catch()?;
-    let is_own = matches!(plan.target, MeasuredCluster::Own { .. });
-    if is_own {
-        // The image sets the address, which changes no result.
-        let options = [("WRITE_QUORUM", "--quorums"), ("FOLLOWERS", "--follower-count")];
-        remark_ignored_settings(&options, &["HOST", "PORT"]);
-    }
     // Outlives the nodes that write there.
     let data = (is_own && (args.mode == Mode::Raft || args.durability.is_some()))
         .then(|| Temporary::new("bench"))
@@ -62,10 +62,9 @@ async fn bench(args: BenchArgs, text: &mut String) -> Result<(), CliError> {
         .transpose()
         .map_err(CliError::Failed)?;
     let cluster = match plan.target {
-        MeasuredCluster::Own { followers } => Some(tokio::select! {
-            cluster = start(args.mode, plan.delay, followers, data.as_ref(), secrets) => cluster?,
-            _ = interrupt.next() => return Err(interrupted()),
-        }),
+        MeasuredCluster::Own { followers } => {
+            Some(start(args.mode, plan.delay, followers, data.as_ref(), secrets, &mut interrupt).await?)
+        }
         MeasuredCluster::Foreign { .. } => None,
     };
     let mut report = None;
@@ -110,6 +109,7 @@ async fn start(
     followers: usize,
     data: Option<&Temporary>,
     secrets: Option<Secrets>,
+    signals: &mut StopSignals,
 ) -> Result<LocalCluster, CliError> {
     let (min_delay, max_delay) = delay.map_or_else(Default::default, |delay| (delay.min, delay.max));
     let options = ClusterOptions {
@@ -125,7 +125,7 @@ async fn start(
         secrets,
         env: Vec::new(),
     };
-    LocalCluster::start(options)
+    LocalCluster::start(&options, signals)
         .await
         .map_err(|error| CliError::Failed(format!("the cluster did not start: {error}")))
 }
@@ -153,6 +153,11 @@ async fn measure_all(
         _ => shell_word(word),
     };
     let words: Vec<String> = std::env::args_os().skip(1).map(|word| shown(&word.to_string_lossy())).collect();
+    // The report's command must repeat the run in another shell.
+    let taken: &[&str] = if cluster.is_some() && args.mode == Mode::Quorum { &OF_QUORUM_MODE } else { &[] };
+    let assignment = |name: &&str| Some(format!("{name}={} ", shell_word(&env_value(name)?)));
+    let variables: String = taken.iter().filter_map(assignment).collect();
+
     let mut settings = args.settings(plan, nodes);
     if !settings.is_own_cluster {
         settings.key_prefix = running::key_prefix(args.ordinary_keys);
@@ -166,7 +171,7 @@ async fn measure_all(
     }
     let report = report.insert(Report {
         program: format!("quorate {}", env!("CARGO_PKG_VERSION")),
-        command: format!("quorate {}", words.join(" ")),
+        command: format!("{variables}quorate {}", words.join(" ")),
         began: machine::now(),
         machine: MachineInfo::look(),
         settings: settings.clone(),

@@ -26,17 +26,21 @@ use super::ports::Ports;
 use super::secrets::Secrets;
 use crate::cli::commands::serve::PORT_TAKEN;
 use crate::cli::logging::plain_line;
+use crate::cli::output::shell_word;
 use crate::cli::process::child::{own_program, terminate};
 use crate::cli::process::notify::NOTIFY_SOCKET;
+use crate::cli::process::signals::StopSignals;
 use crate::config::{
     NO_DIRECTORY, SETTINGS, check_name, format_duration, format_size, memory_of_each, variables,
 };
 use crate::mode::{Durability, Mode};
 use crate::security::random_hex;
-use crate::wire::{Credentials, HttpClient, PeerUrl};
+use crate::wire::{Credentials, HttpClient, PeerUrl, Token};
 
-/// Time for all nodes to be ready.
+/// Time for all nodes of a quiet cluster to be ready. Any other waits on, because an operator may have to help.
 const READY_MAX: Duration = Duration::from_secs(30);
+/// Time before each notice of why a node is not ready. It covers the default `RECOVERY_WAIT`.
+const NOTICE_AFTER: Duration = Duration::from_secs(3);
 /// Time between two questions whether a node is ready, and for one answer.
 const READY_POLL: Duration = Duration::from_millis(25);
 const READY_ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -64,7 +68,7 @@ pub(crate) struct ClusterOptions {
     pub ports: Ports,
     /// `LOG` of all nodes.
     pub log: String,
-    /// Keeps the nodes' logs to oneself.
+    /// Nobody watches: it prints neither the nodes' logs nor what a start waits for.
     pub quiet: bool,
     /// Raft mode ignores the delays, and its "leader" is the node that forms the cluster.
     pub mode: Mode,
@@ -74,6 +78,31 @@ pub(crate) struct ClusterOptions {
     pub secrets: Option<Secrets>,
     /// More settings for every node; they win over those made from the fields above.
     pub env: Vec<(String, String)>,
+}
+
+/// The shortest and the longest delay. The default of one that is left out yields to the other.
+pub(crate) fn choose_delays(
+    min: Option<Duration>,
+    max: Option<Duration>,
+) -> Result<(Duration, Duration), String> {
+    let min = min.unwrap_or_else(|| Duration::from_micros(100).min(max.unwrap_or(Duration::MAX)));
+    let max = max.unwrap_or_else(|| Duration::from_millis(1).max(min));
+    if min > max {
+        let [min, max] = [min, max].map(format_duration);
+        return Err(format!(
+            "--min-delay or MIN_DELAY is {min}: it is above --max-delay or MAX_DELAY, which is {max}"
+        ));
+    }
+    Ok((min, max))
+}
+
+/// The name of a node, and of its directory.
+pub(super) fn node_id(mode: Mode, nth: usize) -> String {
+    match (mode, nth) {
+        (Mode::Raft, nth) => format!("node{}", nth + 1),
+        (Mode::Quorum, 0) => "leader".to_owned(),
+        (Mode::Quorum, nth) => format!("follower{nth}"),
+    }
 }
 
 /// A running cluster of child processes on loopback.
@@ -139,13 +168,16 @@ impl From<String> for StartFailure {
 }
 
 impl LocalCluster {
-    /// Starts the processes and returns when all say that they are ready. After an error, or when dropped before its
-    /// end, nothing is left running.
-    pub(crate) async fn start(options: ClusterOptions) -> Result<LocalCluster, String> {
+    /// Starts the processes and returns when all say that they are ready. After an error, such as one of the
+    /// `signals`, nothing is left running.
+    pub(crate) async fn start(
+        options: &ClusterOptions,
+        signals: &mut StopSignals,
+    ) -> Result<LocalCluster, String> {
         let count = options.followers + 1;
         for nth_try in 1.. {
             let ports = options.ports.find(count)?;
-            match LocalCluster::start_on(&options, &ports).await {
+            match LocalCluster::start_on(options, &ports, signals).await {
                 Ok(cluster) => return Ok(cluster),
                 // Another process took a port after it was found to be free.
                 Err(failure)
@@ -156,7 +188,11 @@ impl LocalCluster {
         Err("no free ports".into())
     }
 
-    async fn start_on(options: &ClusterOptions, ports: &[u16]) -> Result<LocalCluster, StartFailure> {
+    async fn start_on(
+        options: &ClusterOptions,
+        ports: &[u16],
+        signals: &mut StopSignals,
+    ) -> Result<LocalCluster, StartFailure> {
         let urls: Vec<PeerUrl> = ports
             .iter()
             .map(|port| PeerUrl::parse(&format!("127.0.0.1:{port}")))
@@ -176,16 +212,18 @@ impl LocalCluster {
             readers: JoinSet::new(),
         };
         for (nth, (url, port)) in urls.iter().zip(ports).enumerate() {
-            let id = match (options.mode, nth) {
-                (Mode::Raft, nth) => format!("node{}", nth + 1),
-                (Mode::Quorum, 0) => "leader".to_owned(),
-                (Mode::Quorum, nth) => format!("follower{nth}"),
-            };
+            let id = node_id(options.mode, nth);
             let env = cluster.environment(options, nth == 0, &id, *port);
             let node = cluster.spawn(id, url.clone(), env)?;
             cluster.nodes.push(node);
         }
-        match cluster.wait_until_ready().await {
+
+        // Followers that were killed instead of stopped would count as crashed at the next start.
+        let ready = tokio::select! {
+            ready = cluster.wait_until_ready(options) => ready,
+            signal = signals.next() => Err(format!("{signal} before the cluster was ready: stopped").into()),
+        };
+        match ready {
             Ok(()) => Ok(cluster),
             Err(failure) => {
                 cluster.stop().await;
@@ -308,33 +346,52 @@ impl LocalCluster {
         })
     }
 
-    async fn wait_until_ready(&mut self) -> Result<(), StartFailure> {
+    /// Asks the leader first, because its followers are not ready before it is.
+    async fn wait_until_ready(&mut self, options: &ClusterOptions) -> Result<(), StartFailure> {
         let client = HttpClient::with(READY_ANSWER_MAX, self.credentials.clone())?;
-        let mut waiting: Vec<PeerUrl> = self.nodes.iter().map(|node| node.url.clone()).collect();
-        let deadline = Instant::now() + READY_MAX;
-        let mut last_answer;
-        while let Some(url) = waiting.last() {
-            // One that has ended will never be ready: no need to wait for the deadline.
-            if let Some(failure) = self.exit_failure().await {
-                return Err(failure);
-            }
-            match client.get(&format!("{url}/ready"), &[]).await {
-                Ok(answer) if answer.status == 200 => {
-                    waiting.pop();
-                    continue;
+        let begun = Instant::now();
+        let mut next_notice_at = begun + NOTICE_AFTER;
+        let mut last_notice = String::new();
+
+        for nth in 0..self.nodes.len() {
+            while let Err(reason) = check_ready(&client, &self.nodes[nth].url).await {
+                // One that has ended will never be ready.
+                if let Some(failure) = self.exit_failure().await {
+                    return Err(failure);
                 }
-                Ok(answer) => last_answer = String::from_utf8_lossy(&answer.body).into_owned(),
-                Err(error) => last_answer = error.to_string(),
+
+                let notice = format!("{} is not ready: {reason}", self.nodes[nth].id);
+                if self.quiet && begun.elapsed() >= READY_MAX {
+                    return Err(format!("after {}, {notice}", format_duration(READY_MAX)).into());
+                }
+                if !self.quiet && Instant::now() >= next_notice_at {
+                    next_notice_at = Instant::now() + NOTICE_AFTER;
+                    if notice != last_notice {
+                        let access = self.access(options);
+                        print_notice(&notice);
+                        print_notice(&format!("still waiting; commands reach the cluster with {access}"));
+                    }
+                    last_notice = notice;
+                }
+                sleep(READY_POLL).await;
             }
-            if Instant::now() >= deadline {
-                let waited = format_duration(READY_MAX);
-                return Err(
-                    format!("{url} is not ready after {waited}. Its last response: {last_answer}").into()
-                );
-            }
-            sleep(READY_POLL).await;
         }
         Ok(())
+    }
+
+    /// The options with which a command reaches the leader as an operator.
+    fn access(&self, options: &ClusterOptions) -> String {
+        let url = self.credentials.url(self.leader.as_str());
+        let ca = options
+            .secrets
+            .as_ref()
+            .map(|secrets| format!(" --ca {}", shell_word(&secrets.ca().to_string_lossy())));
+        format!("--url {url}{} --token {}", ca.unwrap_or_default(), self.operator_token())
+    }
+
+    /// The admin's token if there is one, and otherwise the cluster's.
+    pub(super) fn operator_token(&self) -> String {
+        self.credentials.token.as_ref().map_or_else(|| self.cluster_token.clone(), Token::current)
     }
 
     async fn exit_failure(&mut self) -> Option<StartFailure> {
@@ -409,6 +466,17 @@ impl LocalCluster {
         }
         let _ = timeout(LAST_LINES_MAX, async { while self.readers.join_next().await.is_some() {} }).await;
     }
+}
+
+/// Fails with the reason why a node is not ready.
+async fn check_ready(client: &HttpClient, node: &PeerUrl) -> Result<(), String> {
+    let response = client.get(&format!("{node}/ready"), &[]).await.map_err(|error| error.to_string())?;
+    if response.status == 200 {
+        return Ok(());
+    }
+
+    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    Err(body["message"].as_str().map_or_else(|| format!("status {}", response.status), str::to_owned))
 }
 
 /// Reads a node's log to its end; shows it with the node's name before each line, unless `quiet`.

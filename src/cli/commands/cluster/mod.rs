@@ -5,10 +5,10 @@
 
 mod console;
 mod holding;
-mod ignored;
 mod local;
 mod ports;
 mod secrets;
+pub(super) mod variables;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,11 +25,11 @@ use crate::mode::{Durability, Mode};
 use crate::storage::create_ignored_folder;
 
 use console::NodeCommand;
-pub(crate) use ignored::remark_ignored_settings;
 use local::NodeProcess;
-pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit};
+pub(crate) use local::{ClusterOptions, LocalCluster, NodeExit, choose_delays};
 pub(crate) use ports::Ports;
 pub(crate) use secrets::Secrets;
+use variables::{check_unprotected, default_from, remark_ignored_settings};
 
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
@@ -49,17 +49,17 @@ pub(crate) struct ClusterArgs {
     /// Keep the data in a temporary directory, and discard it at Ctrl-C. So does --base-port 0 without --data
     #[arg(long, conflicts_with = "data")]
     temporary: bool,
-    /// The default durability of writes, as DURABILITY (quorum mode) [default: disk]
+    /// The default durability of writes (quorum mode) [default: $DURABILITY, or disk]
     #[arg(long, value_enum, ignore_case = true)]
     durability: Option<Durability>,
-    /// Followers that must hold a write before it is acknowledged, or all [default: 3, or N if that is less; raft mode: the
-    /// followers that a majority needs]
+    /// Followers that must hold a write before it is acknowledged, or all [default: $WRITE_QUORUM, or 3,
+    /// or N if that is less; raft mode: the followers that a majority needs]
     #[arg(long, value_name = "W", value_parser = |text: &str| QuorumSize::parse(text, 0))]
     write_quorum: Option<QuorumSize>,
-    /// Shortest delay injected before an entry goes to a follower (quorum mode) [default: 0.1ms]
+    /// Shortest delay injected before an entry goes to a follower (quorum mode) [default: $MIN_DELAY, or 0.1ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     min_delay: Option<Duration>,
-    /// Longest delay injected before an entry goes to a follower (quorum mode) [default: 1ms]
+    /// Longest delay injected before an entry goes to a follower (quorum mode) [default: $MAX_DELAY, or 1ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_delay: Option<Duration>,
     /// The first node's port, the others having the next ones; 0 for any that are free [default: 8000, raft
@@ -79,6 +79,22 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
+    /// Takes the settings of a quorum cluster from the environment, and remarks on all others.
+    fn take_variables(&mut self) -> Result<(), String> {
+        // Its nodes always allow faults.
+        let mut exempt = vec!["ALLOW_FAULTS"];
+        if self.mode == Mode::Quorum {
+            exempt.push("WRITE_QUORUM");
+            default_from("WRITE_QUORUM", &mut self.write_quorum, |text| QuorumSize::parse(text, 1))?;
+            default_from("MIN_DELAY", &mut self.min_delay, parse_duration)?;
+            default_from("MAX_DELAY", &mut self.max_delay, parse_duration)?;
+            default_from("DURABILITY", &mut self.durability, str::parse)?;
+        }
+
+        remark_ignored_settings(self.mode, &OPTIONS, &exempt);
+        Ok(())
+    }
+
     fn default_port(&self) -> u16 {
         if self.mode == Mode::Raft { 9000 } else { 8000 }
     }
@@ -113,27 +129,35 @@ impl ClusterArgs {
 }
 
 /// Settings, and the options that stand for them.
-const OPTIONS: [(&str, &str); 7] = [
+const OPTIONS: [(&str, &str); 6] = [
     ("WRITE_QUORUM", "--write-quorum"),
     ("FOLLOWERS", "--followers"),
     ("DATA_DIR", "--data"),
     ("PORT", "--base-port"),
     ("CONSUL_API", "--consul"),
     ("LOG", "--log"),
-    ("AUTH_FILE", "--tls"),
 ];
 
 /// Runs the cluster until SIGINT or SIGTERM; fails when all its nodes are dead, unless somebody is there to start them.
-pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
+pub(crate) async fn run(mut args: ClusterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::catch()?;
     args.check_mode().map_err(CliError::Usage)?;
-    // Its nodes always allow faults.
-    remark_ignored_settings(&OPTIONS, &["ALLOW_FAULTS"]);
     let is_raft = args.mode == Mode::Raft;
-    let kept = args.kept_data();
+    let kept = args.kept_data().map(std::path::absolute).transpose();
+    let kept =
+        kept.map_err(|error| CliError::Failed(format!("cannot find the working directory: {error}")))?;
     let temporary = kept.is_none().then(|| Temporary::new("cluster")).transpose()?;
     let data =
         temporary.as_ref().map(Temporary::path).or(kept.as_deref()).map(Path::to_owned).unwrap_or_default();
+
+    // Data that an earlier run has protected must not be served openly.
+    let secrets = data.join("secrets");
+    let is_secured = args.tls || secrets.is_dir();
+    if !is_secured {
+        check_unprotected().map_err(CliError::Usage)?;
+    }
+    args.take_variables().map_err(CliError::Usage)?;
+
     let held = holding::read(&data, args.mode).map_err(CliError::Usage)?;
     let ports = match (args.base_port, &held) {
         (None | Some(0), Some(held)) if args.data.is_some() => Ports::Held(held.ports.clone()),
@@ -149,6 +173,7 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
     let Some(followers) = followers else {
         return Err(CliError::Usage("--nodes 0: a cluster has at least one member".into()));
     };
+    let (min_delay, max_delay) = choose_delays(args.min_delay, args.max_delay).map_err(CliError::Usage)?;
     let mut options = ClusterOptions {
         followers,
         write_quorum: args.write_quorum.map(|quorum| quorum.of(followers)).unwrap_or(if is_raft {
@@ -156,8 +181,8 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         } else {
             followers.clamp(1, 3)
         }),
-        min_delay: args.min_delay.unwrap_or(Duration::from_micros(100)),
-        max_delay: args.max_delay.unwrap_or(Duration::from_millis(1)),
+        min_delay,
+        max_delay,
         ports,
         mode: args.mode,
         data: Some(data.clone()),
@@ -174,23 +199,24 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<(), CliError> {
         held.check(&data, args.mode, followers + 1, &options.ports).map_err(CliError::Usage)?;
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
+
+    let is_resumed = (0..=followers).any(|nth| data.join(local::node_id(args.mode, nth)).exists());
+    let fate = match kept {
+        None => "The data is temporary: Ctrl-C discards it.".to_owned(),
+        Some(_) if is_resumed => format!("This cluster was resumed. The data is kept in {}", data.display()),
+        Some(_) => format!("This cluster is new. The data is kept in {}", data.display()),
+    };
+
     create(&data)?;
-    let secrets = data.join("secrets");
-    // Data that an earlier run has protected must not be served openly.
-    if args.tls || secrets.is_dir() {
+    if is_secured {
         create(&secrets)?;
         options.secrets = Some(Secrets::provide(&secrets).map_err(CliError::Failed)?);
     }
-    // Dropped half-way by a signal, the start kills what it has started.
-    let mut cluster = tokio::select! {
-        started = LocalCluster::start(options.clone()) => started.map_err(CliError::Failed)?,
-        signal = signals.next() => {
-            return Err(CliError::Failed(format!("{signal} before the cluster was ready: stopped")));
-        }
-    };
+    let mut cluster = LocalCluster::start(&options, &mut signals).await.map_err(CliError::Failed)?;
     holding::write(&data, args.mode, &cluster).map_err(CliError::Failed)?;
     // Whether anybody can read it or not, the cluster runs.
-    let _ = print(&announcement(&cluster, &options, args.durability, kept.as_deref()));
+    let _ = print(&announcement(&cluster, &options, args.durability, &fate));
+
     let result = tokio::select! {
         () = supervise(&mut cluster, is_raft) => Err(CliError::Failed("no node is left".into())),
         signal = signals.next() => {
@@ -276,26 +302,11 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
     if !(1..=FOLLOWERS_MAX).contains(&options.followers) {
         return Err(format!("--followers {}: it must be from 1 to {FOLLOWERS_MAX}", options.followers));
     }
-    if options.write_quorum == 0 {
-        return Err("--write-quorum 0: a write always waits for a follower, so it must be at least 1".into());
-    }
-    if options.write_quorum > options.followers {
+    if !(1..=options.followers).contains(&options.write_quorum) {
         return Err(format!(
-            "--write-quorum {}: it must be from 1 to the number of followers, {}",
+            "--write-quorum or WRITE_QUORUM is {}: it must be from 1 to the number of followers, {}",
             options.write_quorum, options.followers
         ));
-    }
-    if options.min_delay > options.max_delay {
-        return Err(format!(
-            "--min-delay {} is above --max-delay {}",
-            format_duration(options.min_delay),
-            format_duration(options.max_delay)
-        ));
-    }
-    if let Ports::From(port) = options.ports
-        && usize::from(port) + options.followers > usize::from(u16::MAX)
-    {
-        return Err(format!("--base-port {port}: the followers' ports would go beyond {}", u16::MAX));
     }
     Ok(())
 }
@@ -304,20 +315,19 @@ fn announcement(
     cluster: &LocalCluster,
     options: &ClusterOptions,
     durability: Option<Durability>,
-    kept: Option<&Path>,
+    fate: &str,
 ) -> String {
     let url = |node: &PeerUrl| cluster.credentials.url(node.as_str());
-    let admin_token = cluster.credentials.token.as_ref().map(crate::wire::Token::current);
+    let token = cluster.operator_token();
     // In the fragment, which a browser sends to no server.
-    let login = admin_token.as_deref().unwrap_or(&cluster.cluster_token);
-    let mut text = format!("\n  Dashboard: {}/#token={login}\n\n", url(&cluster.leader));
+    let mut text = format!("\n  Dashboard: {}/#token={token}\n\n", url(&cluster.leader));
     for node in cluster.nodes() {
         text.push_str(&format!("  {:<11} {:<24} process {}\n", node.id, url(&node.url), node.pid));
     }
     let (leader, follower) =
         (url(&cluster.leader), url(cluster.followers.first().unwrap_or(&cluster.leader)));
     let (mut exports, mut curl) = (String::new(), "curl");
-    if let (Some(secrets), Some(token)) = (&options.secrets, &admin_token) {
+    if let Some(secrets) = &options.secrets {
         let [ca, tokens] = [secrets.ca(), secrets.tokens()].map(|path| shell_word(&path.to_string_lossy()));
         text.push_str(&format!("\nMore tokens: quorate token new --file {tokens} --name NAME --role read\n"));
         exports = format!("export QUORATE_URL={leader} QUORATE_CA={ca} QUORATE_TOKEN={token}\n  ");
@@ -332,12 +342,12 @@ fn announcement(
         Mode::Quorum => {
             let place = if durability == Some(Durability::Memory) { "in memory" } else { "on disk" };
             let (quorum, followers) = (options.write_quorum, options.followers);
-            format!("a write is acknowledged by {quorum} of {followers} followers once they have it {place}")
+            let [min, max] = [options.min_delay, options.max_delay].map(format_duration);
+            format!(
+                "a write is acknowledged by {quorum} of {followers} followers once they have it {place}.\n\
+                 It reaches each after a delay of {min} to {max}"
+            )
         }
-    };
-    let fate = match kept {
-        Some(data) => format!("The data is kept in {}.", data.display()),
-        None => "The data is temporary: Ctrl-C discards it.".to_owned(),
     };
     text.push_str(&format!(
         "\nTheir CLUSTER_TOKEN, made up for this run: {}\n\n\
@@ -421,12 +431,9 @@ mod tests {
             ClusterOptions { followers: 65, ..options() },
             ClusterOptions { write_quorum: 0, ..options() },
             ClusterOptions { write_quorum: 6, ..options() },
-            ClusterOptions { min_delay: Duration::from_nanos(1), ..options() },
-            ClusterOptions { ports: Ports::From(65_531), ..options() },
         ] {
             assert!(check(&wrong).is_err(), "{wrong:?}");
         }
-        assert!(check(&ClusterOptions { ports: Ports::From(65_530), ..options() }).is_ok());
         let raft = || ClusterOptions { mode: Mode::Raft, followers: 4, ..options() };
         assert!(check(&raft()).is_ok());
         assert!(check(&ClusterOptions { write_quorum: 5, ..raft() }).is_err());

@@ -77,8 +77,9 @@ fn a_local_cluster_keeps_its_data_unless_it_is_temporary() {
             assert_eq!(exit_code(&mut cluster.child), 0);
         };
 
+        let data = format!("{}/data/{mode}-{base}", folder.path().canonicalize().unwrap().display());
         let cluster = LocalCluster::run(command(&two_nodes));
-        assert!(cluster.printed.contains(&format!("The data is kept in ./data/{mode}-{base}.")));
+        assert!(cluster.printed.contains(&format!("This cluster is new. The data is kept in {data}")));
         assert_eq!(cluster.ask(0, &["put", "k", "1"]).0, 0);
         stop(cluster);
 
@@ -88,12 +89,13 @@ fn a_local_cluster_keeps_its_data_unless_it_is_temporary() {
         stop(cluster);
 
         let cluster = LocalCluster::run(command(&[]));
+        assert!(cluster.printed.contains(&format!("This cluster was resumed. The data is kept in {data}")));
         assert_eq!((cluster.nodes.len(), cluster.ask(0, &["get", "k"]).1.trim()), (2, "1"));
         stop(cluster);
 
         if mode == "raft" {
             let output = command(&["--nodes", "1"]).output().unwrap();
-            let advice = format!("To begin afresh, delete ./data/raft-{base}");
+            let advice = format!("To begin afresh, delete {data}");
             assert!(String::from_utf8_lossy(&output.stderr).contains(&advice), "{output:?}");
         }
     }
