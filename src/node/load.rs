@@ -5,7 +5,7 @@
 //! prediction. They take turns among the quorums, so that each prediction has a measurement. Some are read back
 //! from a follower at once: the usual probes are too few to measure the staleness of every quorum.
 //!
-//! The writes ask for `memory`: their keys are throwaway, and a busy disk would hide what each quorum costs.
+//! The writes ask for `memory` unless the switch says `disk`, because a busy disk hides what each quorum costs.
 
 use std::future::ready;
 use std::iter::repeat;
@@ -16,7 +16,6 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::http::Load;
-use crate::mode::Durability;
 use crate::observe::{AcknowledgedWrite, Observer};
 use crate::replication::Replication;
 use crate::replication::outcome::{Write, WriteFailure};
@@ -79,8 +78,9 @@ impl Generator {
         let change = Change::put(Value::from_json_text(&number.to_string()));
         let write = Write { key: key.clone(), change, quorum, if_version: None, is_traced: false };
 
+        let durability = self.load.state().durability;
         let arrived_at = Instant::now();
-        let committed = self.replication.submit(write.into_request(Some(Durability::Memory))).await?;
+        let committed = self.replication.submit(write.into_request(Some(durability))).await?;
 
         if let Some(follower) = reader {
             let write = AcknowledgedWrite { version: committed.written.version, arrived_at };

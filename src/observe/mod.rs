@@ -6,7 +6,6 @@
 //! ```
 
 mod buckets;
-pub(crate) mod fsyncs;
 mod histogram;
 pub mod predict;
 mod probe;
@@ -23,7 +22,9 @@ use tokio::sync::oneshot;
 pub(crate) use buckets::{BucketCounts, DurationBuckets, SizeBuckets};
 pub use histogram::{LatencyRecorder, LatencySummary};
 pub(crate) use probe::AcknowledgedWrite;
-pub(crate) use recorder::{Ack, Acknowledgement, Delivery, NewRow, RowRecorder, Sampler, SentEntry};
+pub(crate) use recorder::{
+    Ack, Acknowledgement, AwaitedSyncs, Delivery, NewRow, RowRecorder, Sampler, SentEntry,
+};
 
 /// The target of log events that report a lasting condition again and again. The log writes equal ones once, and then
 /// only their number.

@@ -4,9 +4,12 @@
 //!   write ──Sampler──▶ open row ──delivered, once per follower──▶ settled row ──▶ predictions
 //! ```
 //!
-//! A row is settled once every follower has acknowledged its write or is down, and at the latest when no client would wait any
-//! more. An acknowledgement that has not come by then counts as infinitely late. Rows settle in the order of their writes. If
-//! the fast ones were taken first, the newest rows would lack their slow acknowledgements, and slow followers would look fast.
+//! A row is settled once every follower has acknowledged its write, and synced it if it is a `disk` write, or
+//! is down. At the latest it is settled when no client would wait any more, and what has not come by then
+//! counts as infinitely late.
+//!
+//! Rows settle in the order of their writes. If the fast ones were taken first, the newest rows would lack
+//! their slow acknowledgements, and slow followers would look fast.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use tokio::time::Instant;
 use super::buckets::DurationBuckets;
 use super::rows::{FollowerTimes, NEVER, Probe, Row};
 use super::{micros, mix};
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::store::Key;
 
 /// The target for recorded writes per second. Above it, one write in k is recorded. A row costs the leader some microseconds, and
@@ -87,6 +90,18 @@ pub(crate) struct NewRow {
     pub followers: Vec<Arc<str>>,
     /// See [`super::Observer::take_cycle_us`].
     pub cycle_us: Option<u64>,
+    /// `None` unless it is a `disk` write in quorum mode.
+    pub syncs: Option<AwaitedSyncs>,
+}
+
+/// The fsyncs that a `disk` write waits for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AwaitedSyncs {
+    /// The followers with a disk that are up, and have not synced it yet. One that returns later would show the
+    /// length of its outage, not of an fsync.
+    pub followers: FollowerBits,
+    /// A follower counts once it has synced the write, and every version up to this one.
+    pub through: u64,
 }
 
 /// A recorded entry that has left for a follower.
@@ -129,6 +144,8 @@ pub(crate) struct Acknowledgement {
     pub node_id: Arc<str>,
     /// The time from the write's arrival at the leader until the acknowledgement arrived there.
     pub after: Duration,
+    /// The same until it reported the fsync of a `disk` write, if it has.
+    pub synced_after: Option<Duration>,
 }
 
 /// A set of followers, by their links.
@@ -145,6 +162,7 @@ struct OpenRow {
     awaited: FollowerBits,
     /// Followers whose acknowledgement was expected.
     serving: FollowerBits,
+    syncs: AwaitedSyncs,
 }
 
 impl OpenRow {
@@ -243,13 +261,16 @@ impl RowRecorder {
             sent_us: None,
             visible_us: None,
             ack_us: None,
+            synced_us: None,
             batch: None,
         };
+        let durability = if begun.syncs.is_some() { Durability::Disk } else { Durability::Memory };
         let row = Row {
             version: begun.version,
             key: begun.key,
             bytes: begun.bytes as u64,
             mode: begun.mode,
+            durability: (begun.mode == Mode::Quorum).then_some(durability),
             arrived_us: micros(begun.arrived_at.saturating_duration_since(began_at)),
             quorum: begun.quorum,
             timeout_us: micros(begun.timeout),
@@ -265,6 +286,7 @@ impl RowRecorder {
             given_up_at: begun.arrived_at + begun.timeout,
             awaited: serving,
             serving,
+            syncs: begun.syncs.unwrap_or_default(),
         });
         true
     }
@@ -297,6 +319,25 @@ impl RowRecorder {
         }
     }
 
+    /// Records that a follower has reported an fsync. `has_synced` takes the version of a `disk` write and its
+    /// [`AwaitedSyncs::through`]. Nothing has changed for the versions up to `above`.
+    pub(crate) fn synced(
+        &mut self,
+        follower: usize,
+        above: u64,
+        has_synced: impl Fn(u64, u64) -> bool,
+        now: Instant,
+    ) {
+        let first = self.open.partition_point(|open| open.row.version <= above);
+        for OpenRow { row, syncs, arrived_at, given_up_at, .. } in self.open.range_mut(first..) {
+            let is_awaited = syncs.followers & (1 << follower) != 0 && now <= *given_up_at;
+            if is_awaited && has_synced(row.version, syncs.through) {
+                row.followers[follower].synced_us = Some(micros(now - *arrived_at));
+                syncs.followers &= !(1 << follower);
+            }
+        }
+    }
+
     /// The open row of a write, if it still waits for this follower at that time.
     fn awaiting(&mut self, version: u64, follower: usize, now: Instant) -> Option<&mut OpenRow> {
         // Versions are in order, because rows begin in the order in which these are assigned.
@@ -311,7 +352,9 @@ impl RowRecorder {
 
     /// Settles the oldest rows, up to the first that still waits for a follower of `serving`.
     pub(crate) fn settle(&mut self, serving: FollowerBits, now: Instant) {
-        let is_settled = |open: &mut OpenRow| open.awaited & serving == 0 || now > open.given_up_at;
+        let is_settled = |open: &mut OpenRow| {
+            (open.awaited | open.syncs.followers) & serving == 0 || now > open.given_up_at
+        };
         while let Some(OpenRow { row, cycle_us, .. }) = self.open.pop_front_if(is_settled) {
             let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
             self.acks.record(&row);
@@ -356,7 +399,9 @@ impl RowRecorder {
         let acks = acks.filter_map(|times| {
             Some(Acknowledgement {
                 node_id: times.node_id.clone(),
-                after: Duration::from_micros(times.ack_us?),
+                // The report of an fsync may overtake the acknowledgement, and says no less.
+                after: Duration::from_micros(times.ack_us.into_iter().chain(times.synced_us).min()?),
+                synced_after: times.synced_us.map(Duration::from_micros),
             })
         });
         let mut acks: Vec<_> = acks.collect();
@@ -395,7 +440,11 @@ mod tests {
     const ALL: FollowerBits = 0b111;
 
     fn begin(rows: &mut RowRecorder, version: u64, arrived_at: Instant, serving: FollowerBits) -> bool {
-        let begun = NewRow {
+        rows.begin(new_row(version, arrived_at), serving)
+    }
+
+    fn new_row(version: u64, arrived_at: Instant) -> NewRow {
+        NewRow {
             version,
             key: "k".into(),
             bytes: 1,
@@ -406,8 +455,8 @@ mod tests {
             committed_at: None,
             followers: (0..FOLLOWERS).map(|nth| format!("f{nth}").into()).collect(),
             cycle_us: Some(version),
-        };
-        rows.begin(begun, serving)
+            syncs: None,
+        }
     }
 
     fn delivery(follower: usize, versions: &[u64], sent_at: Instant, took: Duration) -> Delivery {
@@ -481,6 +530,29 @@ mod tests {
         rows.settle(ALL, start + Duration::from_millis(1_001));
         let settled = rows.settled();
         assert_eq!((settled[0].answered_us, settled[0].followers[2].ack_us), (Some(2_000), None));
+    }
+
+    /// Keeps out a `disk` write whose row lacks its slow fsyncs, or waits for a follower that has no disk.
+    #[test]
+    fn the_row_of_a_disk_write_settles_with_the_last_fsync() {
+        let mut rows = RowRecorder::new(10);
+        let start = Instant::now();
+        let after = |ms: u64| start + Duration::from_millis(ms);
+        let syncs = Some(AwaitedSyncs { followers: 0b011, through: 4 });
+        rows.begin(NewRow { syncs, ..new_row(7, start) }, ALL);
+
+        rows.synced(0, 0, |version, through| (version, through) == (7, 4), after(1));
+        assert_eq!(rows.acknowledged_by(7).unwrap().len(), 1, "the fsync has overtaken the acknowledgement");
+
+        (0..FOLLOWERS).for_each(|nth| rows.delivered(&delivery(nth, &[7], start, Duration::from_millis(2))));
+        rows.synced(1, 0, |_, _| false, after(3));
+        rows.settle(ALL, after(3));
+        assert_eq!(rows.settled().len(), 0);
+
+        (0..FOLLOWERS).for_each(|nth| rows.synced(nth, 6, |_, _| true, after(9)));
+        rows.settle(ALL, after(9));
+        let synced_us = Vec::from_iter(rows.settled()[0].followers.iter().map(|times| times.synced_us));
+        assert_eq!(synced_us, [Some(1_000), Some(9_000), None]);
     }
 
     #[test]

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::store::{Key, NewerFormat};
 
-/// The format of a line. 1 is a [`Row`] without a number, and 2 adds the fields of [`Additions`].
-const FORMAT: u32 = 2;
+/// The format of a line. 1 is a [`Row`] without a number, 2 adds the fields of [`Additions`], and 3 adds
+/// `durability` and `synced_us`.
+const FORMAT: u32 = 3;
 
 /// Infinitely late.
 pub(crate) const NEVER: u64 = u64::MAX;
@@ -28,6 +29,9 @@ pub struct Row {
     pub bytes: u64,
     /// The mode of the cluster.
     pub mode: Mode,
+    /// Quorum mode: where its client wanted it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durability: Option<Durability>,
     /// The time at which it arrived, since the first recorded write did.
     pub arrived_us: u64,
     /// Followers that the client waited for.
@@ -59,6 +63,10 @@ pub struct FollowerTimes {
     pub visible_us: Option<[u64; 2]>,
     /// The time at which its acknowledgement arrived; `None` if it never did, which is infinitely late and not missing.
     pub ack_us: Option<u64>,
+    /// The time at which it reported that it had synced all that a `disk` write waits for; `None` if it never
+    /// did, and for other writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub synced_us: Option<u64>,
     /// The number of the message: writes that one message took to this follower share its acknowledgement.
     pub batch: Option<u64>,
 }
@@ -96,6 +104,19 @@ impl Row {
         let mut latencies_us: Vec<u64> = acks_us.collect();
         latencies_us.sort_unstable();
         latencies_us
+    }
+
+    /// The time at which a `disk` write that waits for `quorum` followers gets its response, which needs that many
+    /// acknowledgements and as many fsyncs. [`NEVER`] if it gets none; `None` for other writes.
+    pub(crate) fn on_disk_us(&self, quorum: usize) -> Option<u64> {
+        if self.durability != Some(Durability::Disk) {
+            return None;
+        }
+
+        let mut synced_us = Vec::from_iter(self.followers.iter().filter_map(|times| times.synced_us));
+        synced_us.sort_unstable();
+        let kth_synced_us = quorum.checked_sub(1).map_or(0, |nth| *synced_us.get(nth).unwrap_or(&NEVER));
+        Some(kth_synced_us.max(self.kth_ack_us(quorum).unwrap_or(NEVER)))
     }
 
     /// A raft write is not answered before its commit, however few followers its client asked for.
@@ -181,6 +202,8 @@ mod tests {
     /// The row of the documentation.
     const LINE: &str = r#"{"version":812,"key":"user/7","bytes":74,"mode":"quorum","arrived_us":1203444,"quorum":3,"timeout_us":2000000,"answered_us":702,"commit_us":null,"followers":[{"node_id":"follower1","delay_us":312,"sent_us":331,"visible_us":[352,520],"ack_us":520,"batch":417},{"node_id":"follower2","delay_us":900,"sent_us":903,"visible_us":null,"ack_us":null,"batch":null}],"probes":[{"follower":"follower2","t_us":5000,"sent_us":5711,"seen_us":5902,"stale":false}]}"#;
 
+    const ROWS_3: &str = include_str!("../../tests/fixtures/formats/rows-3.ndjson");
+
     #[test]
     fn a_row_survives_its_line_byte_by_byte() {
         let rows = decode(LINE).unwrap();
@@ -189,21 +212,37 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_format_2_survive_byte_by_byte() {
-        let text = include_str!("../../tests/fixtures/formats/rows-2.ndjson");
-        let (rows, cycles_us) = (decode(text).unwrap(), decode_cycles(text).unwrap().unwrap());
-        assert!(cycles_us[0].is_none() && cycles_us[1..].iter().all(Option::is_some), "{cycles_us:?}");
-        let lines =
-            rows.iter().zip(cycles_us).map(|(row, cycle_us)| encode_with_cycle(row, cycle_us).unwrap());
-        assert_eq!(lines.collect::<String>(), text);
+    fn rows_of_formats_2_and_3_survive_byte_by_byte() {
+        for text in [include_str!("../../tests/fixtures/formats/rows-2.ndjson"), ROWS_3] {
+            let (rows, cycles_us) = (decode(text).unwrap(), decode_cycles(text).unwrap().unwrap());
+            assert!(cycles_us[0].is_none() && cycles_us[1..].iter().all(Option::is_some), "{cycles_us:?}");
+            let lines =
+                rows.iter().zip(cycles_us).map(|(row, cycle_us)| encode_with_cycle(row, cycle_us).unwrap());
+            assert_eq!(lines.collect::<String>(), text.replace(r#""format":2"#, r#""format":3"#));
+        }
         assert_eq!(decode_cycles(LINE), Ok(None));
     }
 
     #[test]
+    fn a_disk_write_waits_for_its_acknowledgements_and_its_fsyncs() {
+        let mut row = Row::clone(&decode(LINE).unwrap()[0]);
+        assert_eq!(row.on_disk_us(1), None, "an old row says nothing about disks");
+
+        row.durability = Some(Durability::Disk);
+        assert_eq!([0, 1].map(|quorum| row.on_disk_us(quorum)), [Some(0), Some(NEVER)]);
+
+        // The report of an fsync may overtake the acknowledgement.
+        for (synced_us, expected_us) in [(900, 900), (400, 520)] {
+            row.followers[0].synced_us = Some(synced_us);
+            assert_eq!([1, 2].map(|quorum| row.on_disk_us(quorum)), [Some(expected_us), Some(NEVER)]);
+        }
+    }
+
+    #[test]
     fn a_row_of_a_newer_format_is_called_newer() {
-        for line in [r#"{"format":3}"#.to_owned(), LINE.replacen('{', r#"{"format":3,"#, 1)] {
+        for line in [r#"{"format":4}"#.to_owned(), LINE.replacen('{', r#"{"format":4,"#, 1)] {
             let error = decode(&line).unwrap_err();
-            assert!(error.starts_with("line 1: the row has format 3, which is newer"), "{error}");
+            assert!(error.starts_with("line 1: the row has format 4, which is newer"), "{error}");
         }
     }
 

@@ -9,6 +9,7 @@ use crate::cli::output::table;
 use crate::cli::remote::{Effect, QueryParams, Target};
 use crate::cli::{CliError, print};
 use crate::input;
+use crate::mode::{Durability, Mode};
 use crate::observe::predict::{Needs, Question, ROWS_MIN, WhatIf, advise, outlook};
 use crate::observe::rows::{decode, decode_cycles};
 
@@ -79,7 +80,6 @@ struct PredictionFields {
 struct DiskFields {
     quorum: u64,
     p50_ms: f64,
-    source: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -168,7 +168,9 @@ async fn recommend(args: PredictArgs) -> Result<(), CliError> {
     let rows = decode(&read(file).map_err(|error| wrong(error.to_string()))?).map_err(wrong)?;
     let newest =
         rows.last().ok_or_else(|| wrong("it has no rows, so the cluster's size is unknown".to_owned()))?;
-    let advice = advise(&rows, &[], &needs, newest.mode, newest.followers.len());
+    // A file does not have the cluster's setting, so the default holds.
+    let durability = (newest.mode == Mode::Quorum).then_some(Durability::Disk);
+    let advice = advise(&rows, durability, &needs, newest.mode, newest.followers.len());
     let text = match args.target.json {
         true => serde_json::to_string(&advice).map_err(|error| CliError::Failed(error.to_string()))?,
         false => advice.choice.why,
@@ -226,9 +228,6 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
     let is_disk_default = durability.as_deref() == Some("disk");
     let remarks = [
         (!disk.is_empty()).then(|| format!("The table is for durability=memory. P50 with durability=disk: {}.", on_disk.join(", "))),
-        disk.iter().any(|each| each.source.as_deref() == Some("estimated")).then(|| {
-            "That is a rough estimate until clients write with durability=disk. --json has its band.".to_owned()
-        }),
         is_disk_default.then(|| {
             "This cluster's default is durability=disk: such a write takes longer than in the table, and no more reads are stale after it."
                 .to_owned()

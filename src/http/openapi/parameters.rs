@@ -23,7 +23,7 @@ parameters! {
     WithLease(Query, "lease", String);
     /// `true`: the key keeps its expiry or lease. `ttl` or `lease` then applies only if it has neither
     KeepTtl(Query, "keep_ttl", bool);
-    /// `true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements
+    /// `true` adds `latency_ms`, and `acknowledged_by`: the followers that had it by then, in the order of their acknowledgements, and when each had synced a `disk` write
     Trace(Query, "trace", bool);
     /// `"V"`: as if_version=V; `*`: the key must exist
     IfMatch(Header, "if-match", String);

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::mode::Durability;
 use crate::replication::outcome::WriteFailure;
 
 /// The time after which a run ends by itself.
@@ -26,6 +27,8 @@ pub(crate) struct LoadState {
     run: u64,
     /// `None` unless it runs.
     pub ends_at: Option<Instant>,
+    /// What its writes ask for.
+    pub durability: Durability,
     /// Writes that reached their quorum.
     pub acknowledged: u64,
     /// Writes that were rejected or timed out.
@@ -45,14 +48,15 @@ impl Load {
         *self.state.lock()
     }
 
-    /// Starts a run, or gives the current one its full time again.
-    pub(crate) fn start(&self) {
+    /// Starts a run, or gives the current one this durability and its full time again.
+    pub(crate) fn start(&self, durability: Durability) {
         let mut state = self.state.lock();
         if state.ends_at.is_none() {
             *state = LoadState { run: state.run + 1, acknowledged: 0, failed: 0, ..*state };
             self.started.notify_one();
         }
         state.ends_at = Some(Instant::now() + DURATION);
+        state.durability = durability;
     }
 
     /// Stops the run. Writes in flight go on.
@@ -112,9 +116,9 @@ mod tests {
     async fn a_run_ends_with_its_time_or_the_leadership() {
         let running = || {
             let load = Load::default();
-            load.start();
+            load.start(Durability::Memory);
             load.stop();
-            load.start();
+            load.start(Durability::Memory);
             assert_eq!(load.run_after(0).now_or_never(), Some(2));
             assert_eq!(load.run_after(2).now_or_never(), None);
             load

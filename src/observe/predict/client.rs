@@ -43,8 +43,6 @@ pub(super) struct ClientLoad {
     queued_us: f64,
     /// `None` if writes do not follow each other on their connections: then the throughput does not depend on the latency.
     cycle_us: Option<f64>,
-    /// The throughput.
-    per_us: f64,
 }
 
 impl ClientLoad {
@@ -78,18 +76,12 @@ impl ClientLoad {
         };
         let queued_us =
             (waited_us + (outside_us - ROUND_TRIP_US).max(0.0)) * behind_others(at_leader_us + outside_us);
-        Some(ClientLoad { at_leader_us, outside_us, estimated_outside_us, queued_us, cycle_us, per_us })
+        Some(ClientLoad { at_leader_us, outside_us, estimated_outside_us, queued_us, cycle_us })
     }
 
     /// Returns true if queues are most of a client's latency. A lower quorum then fills them, and gains little.
     pub(super) fn is_saturated(&self) -> bool {
         self.queued_us > (self.at_leader_us + self.outside_us) / 2.0
-    }
-
-    /// The chance that another client has written within this time before a write.
-    pub(super) fn chance_of_others(&self, within_us: f64) -> f64 {
-        let connections = self.cycle_us.map_or(f64::INFINITY, |cycle_us| self.per_us * cycle_us);
-        (1.0 - 1.0 / connections).max(0.0) * (self.per_us * within_us).min(1.0)
     }
 
     /// A client's median with a quorum that has this one at the leader. The band adds to that of sampling what the leader cannot

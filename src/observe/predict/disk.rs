@@ -1,216 +1,162 @@
-//! The latency of each quorum with `durability=disk`. PURE.
+//! The latency of each quorum with `durability=disk`, as the recorded `disk` writes have shown it. PURE.
 //!
-//! While clients write with `disk`, it is measured. Otherwise it is estimated from [trials](crate::observe::fsyncs), which differ from
-//! real writes in two ways. They compete with `memory` writes at a rate that `disk` writes would not reach, so only the quicker ones
-//! show what an fsync takes. And they find the disk idle, where a real write may first wait for the fsync of others.
+//! `memory` writes cannot tell it: they come at a rate that `disk` writes would not reach, and find the disks idle.
+
+use std::sync::Arc;
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::bands::{LatencyBand, round_ms};
-use super::client::{ClientLoad, quantile};
-use super::{Prediction, QuorumPrediction};
-use crate::observe::fsyncs::TimedWrite;
+use super::bands::{LatencyBand, at_rank, round_ms};
+use super::client::ClientLoad;
+use super::window::RowWindow;
+use super::{Prediction, Question, predict_in};
+use crate::mode::Durability;
+use crate::observe::rows::{NEVER, Row};
 
 /// Writes that a median needs, and that a 95th percentile needs.
 const MEDIAN_WRITES_MIN: usize = 5;
 const P95_WRITES_MIN: usize = 40;
-/// The share of trials that count as undisturbed. A smaller one suits nodes that share cores and a disk, a larger one separate, slow disks.
-const UNDISTURBED_SHARE: f64 = 0.15;
 
 /// The latency of a `disk` write with this quorum.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = DiskLatencyResponse)]
-pub(crate) struct DiskLatency {
+pub(super) struct DiskLatency {
     quorum: usize,
-    /// `measured` from `disk` writes, or `estimated` from trial fsyncs of `memory` writes.
+    /// Always `measured`.
     #[schema(required = false)]
     source: &'static str,
-    /// The recent writes whose fsyncs were timed.
+    /// The recorded `disk` writes.
     writes: usize,
     /// The median at the leader.
     p50_ms: f64,
-    /// The 95th percentile at the leader; `null` with too few writes.
+    /// The 95th percentile at the leader; `null` if it is infinite, or with too few writes.
     p95_ms: Option<f64>,
     /// The median at a client next to the leader, if all clients wrote with `disk` and this quorum. Its band is the range that the
     /// model leaves open, not a confidence interval. `null` with too few recorded writes.
     client_p50_ms: Option<LatencyBand>,
 }
 
-/// The latency of each quorum that enough of the `timed` writes have reached.
-pub(super) fn latencies(timed: &[TimedWrite], load: Option<ClientLoad>) -> Vec<DiskLatency> {
-    let are_trials = are_mostly_trials(timed);
-    let of_quorum = |rank: usize| {
-        let times_us = held_and_synced_us(timed, rank);
-        let total_us = |level: f64| quantile(times_us.iter().map(|(_, synced_us)| *synced_us), level);
-        let [low_us, p50_us, high_us] = match are_trials {
-            true => estimate(&times_us, load)?,
-            false => [total_us(0.25)?, total_us(0.5)?, total_us(0.75)?],
+/// The latency of each quorum that most of the `disk` writes among `rows` have reached.
+pub(super) fn latencies(rows: &[Arc<Row>], load: Option<ClientLoad>) -> Vec<DiskLatency> {
+    // Not by the cycle, of which the wait for a disk would count as time outside.
+    let outside_us = load.map(|load| load.estimated_outside_us.round() as u64);
+
+    let of_quorum = |quorum: usize| {
+        let sorted_us = sorted_latencies_us(rows, quorum)?;
+        let ms = |level: f64, added_us: u64| finite_us(&sorted_us, level).map(|us| round_ms(us + added_us));
+        let at_client = |outside_us: u64| {
+            Some(LatencyBand { value: ms(0.5, outside_us)?, low: ms(0.25, 0)?, high: ms(0.75, outside_us) })
         };
-        let p95_us = p50_us + total_us(0.95)? - total_us(0.5)?;
-        let ms = |us: f64| round_ms(us.round() as u64);
-        (times_us.len() >= MEDIAN_WRITES_MIN).then(|| DiskLatency {
-            quorum: rank + 1,
-            source: if are_trials { "estimated" } else { "measured" },
-            writes: times_us.len(),
-            p50_ms: ms(p50_us),
-            p95_ms: (times_us.len() >= P95_WRITES_MIN).then(|| ms(p95_us)),
-            // Not by the cycle, of which the wait for a disk would count as time outside.
-            client_p50_ms: load.map(|load| load.estimated_outside_us).map(|outside_us| LatencyBand {
-                value: ms(p50_us + outside_us),
-                low: ms(low_us),
-                high: Some(ms(high_us + outside_us)),
-            }),
+        Some(DiskLatency {
+            quorum,
+            source: "measured",
+            writes: sorted_us.len(),
+            p50_ms: ms(0.5, 0)?,
+            p95_ms: ms(0.95, 0).filter(|_| sorted_us.len() >= P95_WRITES_MIN),
+            client_p50_ms: outside_us.and_then(at_client),
         })
     };
-    (0..).map_while(of_quorum).collect()
+    (1..).map_while(of_quorum).collect()
 }
 
-/// Turns the p99 of each quorum into that of `disk` writes, for as many quorums as `timed` has figures for.
-/// Returns a further sentence for a recommendation, which says so; `None` if there are none.
+/// Predicts the p99 of writes with this durability, which is `None` in raft mode. Also returns a further sentence
+/// for a recommendation, which says whether the p99 includes the fsync.
 ///
 /// The stale reads stay as they are. They are an upper bound, because a `disk` write gets its response later.
-pub(super) fn add_fsyncs(prediction: &mut Prediction, timed: &[TimedWrite]) -> Option<String> {
-    let are_trials = are_mostly_trials(timed);
-    let mut largest = None;
-    for QuorumPrediction { quorum, p99_ms, .. } in &mut prediction.quorums {
-        let times_us = held_and_synced_us(timed, *quorum - 1);
-        if times_us.len() < MEDIAN_WRITES_MIN {
-            break;
+pub(super) fn predict_with(
+    rows: &[Arc<Row>],
+    question: &Question,
+    durability: Option<Durability>,
+) -> (Prediction, &'static str) {
+    let window = RowWindow::of(rows, question);
+    let mut prediction = predict_in(&window, question);
+    let note = match durability {
+        None => "",
+        Some(_) if prediction.quorums.is_empty() => "",
+        Some(Durability::Memory) => {
+            " The latency is that of durability=memory: with disk, an fsync comes on top."
         }
-        largest = Some(*quorum);
-        let Some(p99) = p99_ms else { continue };
-
-        // Trials are too few for a p99 of their own, and their slowest ones flush the writes of others.
-        let added_us = if are_trials {
-            quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), 0.5)?
-        } else {
-            quantile(times_us.iter().map(|(_, synced_us)| *synced_us), 0.99)? - p99.value * 1e3
-        };
-        let later = |ms: f64| round_ms((ms * 1e3 + added_us.max(0.0)).round() as u64);
-        *p99 = LatencyBand { value: later(p99.value), low: later(p99.low), high: p99.high.map(later) };
-    }
-
-    let largest = largest?;
-    let source = if are_trials { "estimated" } else { "measured" };
-    let mut note = format!(" The latency is {source} for durability=disk, this cluster's default.");
-    if largest < prediction.quorums.len() {
-        note.push_str(&format!(" Above quorum {largest} no fsync was timed, so one comes on top."));
-    }
-    Some(note)
-}
-
-fn are_mostly_trials(timed: &[TimedWrite]) -> bool {
-    timed.iter().filter(|write| write.is_trial).count() * 2 > timed.len()
-}
-
-/// The times until `rank + 1` followers held each write, and had it on disk. Only the commoner kind of write counts.
-fn held_and_synced_us(timed: &[TimedWrite], rank: usize) -> Vec<(u64, u64)> {
-    let are_trials = are_mostly_trials(timed);
-    let alike = timed.iter().filter(|write| write.is_trial == are_trials);
-    // The response to an fsync may overtake the acknowledgement.
-    Vec::from_iter(alike.filter_map(|write| {
-        let synced_us = *write.synced_us.get(rank)?;
-        Some((write.held_us.get(rank).map_or(synced_us, |held_us| synced_us.min(*held_us)), synced_us))
-    }))
-}
-
-/// The lowest, the likely and the highest median at the leader, from the times until trials were held and on disk.
-fn estimate(times_us: &[(u64, u64)], load: Option<ClientLoad>) -> Option<[f64; 3]> {
-    let held_us = |level: f64| quantile(times_us.iter().map(|(held_us, _)| *held_us), level);
-    // `left` is the share of the fsync of others that a write waits for: half of it on average.
-    let wait_us = |level: f64, left: f64| {
-        let fsync_us = quantile(times_us.iter().map(|(held_us, synced_us)| synced_us - held_us), level)?;
-        Some(fsync_us * (1.0 + left * load.map_or(0.0, |load| load.chance_of_others(fsync_us))))
+        Some(Durability::Disk) => match add_fsyncs(&mut prediction, &window.rows) {
+            Some(()) => " The latency is measured for durability=disk.",
+            None => {
+                " The latency leaves out the fsync, because too few writes with durability=disk were recorded."
+            }
+        },
     };
-    Some([
-        // Even the quickest trial may have shared its cores with the next writes.
-        held_us(0.25)? + wait_us(0.0, 0.0)? / 2.0,
-        held_us(0.5)? + wait_us(UNDISTURBED_SHARE, 0.5)?,
-        held_us(0.75)? + wait_us(0.75, 1.0)?,
-    ])
+    (prediction, note)
+}
+
+/// Moves the p99 of each quorum to that of the `disk` writes among `rows`. `None` if they are too few.
+fn add_fsyncs(prediction: &mut Prediction, rows: &[Arc<Row>]) -> Option<()> {
+    for each in &mut prediction.quorums {
+        let on_disk_us = finite_us(&sorted_latencies_us(rows, each.quorum)?, 0.99);
+        each.p99_ms = each.p99_ms.zip(on_disk_us).map(|(p99, on_disk_us)| {
+            let added_us = (on_disk_us as f64 - p99.value * 1e3).max(0.0);
+            let later = |ms: f64| round_ms((ms * 1e3 + added_us).round() as u64);
+            LatencyBand { value: later(p99.value), low: later(p99.low), high: p99.high.map(later) }
+        });
+    }
+    Some(())
+}
+
+/// The latencies that the `disk` writes would have had with this quorum. `None` if they are too few.
+fn sorted_latencies_us(rows: &[Arc<Row>], quorum: usize) -> Option<Vec<u64>> {
+    let mut latencies_us = Vec::from_iter(rows.iter().filter_map(|row| row.on_disk_us(quorum)));
+    latencies_us.sort_unstable();
+    (latencies_us.len() >= MEDIAN_WRITES_MIN).then_some(latencies_us)
+}
+
+fn finite_us(sorted_us: &[u64], level: f64) -> Option<u64> {
+    Some(at_rank(sorted_us, level)).filter(|us| *us != NEVER)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::simulation::{SimulatedLoad, recorded, rows};
-    use super::super::{Question, predict};
+    use super::super::predict;
+    use super::super::simulation::{SimulatedLoad, on_disk, rows};
     use super::*;
 
-    fn load_of(clients: usize) -> Option<ClientLoad> {
-        let (rows, cycles_us) = recorded(&SimulatedLoad::new(clients), 1000, 1);
-        ClientLoad::of(&rows, &cycles_us)
-    }
-
-    /// An fsync takes 2 ms, and most trials are held up by other writes.
-    fn trials() -> Vec<TimedWrite> {
-        let trial = |us: u64| TimedWrite {
-            is_trial: true,
-            disks: 2,
-            held_us: vec![500, 900],
-            synced_us: vec![500 + us, 900 + us],
-        };
-        [9_000, 4_000, 2_000, 4_000, 2_000].repeat(10).into_iter().map(trial).collect()
-    }
-
     #[test]
-    fn a_lone_client_waits_for_one_undisturbed_fsync_and_many_also_for_that_of_others() {
-        for (clients, fsync_ms) in [(1, 2.0), (32, 3.0)] {
-            let latencies = latencies(&trials(), load_of(clients));
-            assert_eq!(latencies.len(), 2);
-            for (latency, held_ms) in latencies.iter().zip([0.5, 0.9]) {
-                assert!(
-                    latency.source == "estimated" && (latency.p50_ms - held_ms - fsync_ms).abs() < 0.1,
-                    "{latency:?}"
-                );
-                let band = latency.client_p50_ms.unwrap();
-                assert!(
-                    band.low <= latency.p50_ms
-                        && latency.p50_ms < band.value
-                        && band.high > Some(held_ms + 4.0),
-                    "{band:?}"
-                );
-            }
+    fn only_disk_writes_show_the_latency_on_disk() {
+        let in_memory = rows(&SimulatedLoad::new(8), 400, 1);
+        assert_eq!(latencies(&in_memory, None).len(), 0);
+
+        for (writes, p95_ms) in [(5, None), (50, Some(7.0))] {
+            let mixed = [&in_memory[..], &on_disk(&in_memory[..writes], 7_000)].concat();
+            let latencies = latencies(&mixed, None);
+            let shown = Vec::from_iter(latencies.iter().map(|one| (one.writes, one.p50_ms, one.p95_ms)));
+            assert_eq!(shown, [(writes, 7.0, p95_ms); 5]);
         }
     }
 
     #[test]
-    fn the_band_allows_for_varying_delays_and_for_trials_that_are_all_disturbed() {
-        let times_us = [100, 200, 300, 400, 500].map(|held_us| (held_us, held_us + 2_000));
-        assert_eq!(estimate(&times_us, None), Some([1_200.0, 2_300.0, 2_400.0]));
+    fn a_quorum_that_the_disks_do_not_reach_has_no_latency() {
+        let mut rows = on_disk(&rows(&SimulatedLoad::new(8), 4000, 1), 7_000);
+        rows.iter_mut().for_each(|row| Arc::make_mut(row).followers[0].synced_us = None);
+        assert_eq!(latencies(&rows, None).len(), 4);
+
+        let (prediction, _) = predict_with(&rows, &Question::default(), Some(Durability::Disk));
+        let p99_ms = Vec::from_iter(prediction.quorums.iter().map(|one| one.p99_ms.map(|p99| p99.value)));
+        assert_eq!(p99_ms, [Some(7.0), Some(7.0), Some(7.0), Some(7.0), None]);
     }
 
+    /// Keeps out a latency without the fsync that passes for the default write's.
     #[test]
-    fn trials_add_their_median_fsync_to_the_quorums_that_they_reach() {
-        let in_memory = predict(&rows(&SimulatedLoad::new(8), 4000, 1), &Question::default());
-        let mut on_disk = in_memory.clone();
-        assert_eq!(add_fsyncs(&mut on_disk, &[]), None);
-        assert_eq!(on_disk, in_memory);
-
-        let note = add_fsyncs(&mut on_disk, &trials()).unwrap();
-        assert!(note.contains("estimated") && note.contains("Above quorum 2 "), "{note}");
-        for (nth, expected_ms) in [4.0, 4.0, 0.0, 0.0, 0.0].into_iter().enumerate() {
-            let p99_ms = |prediction: &Prediction| prediction.quorums[nth].p99_ms.unwrap().value;
-            let added_ms = p99_ms(&on_disk) - p99_ms(&in_memory);
-            assert!((added_ms - expected_ms).abs() < 0.02, "{nth}: {added_ms}");
-        }
+    fn without_disk_writes_the_note_says_that_the_fsync_is_left_out() {
+        let question = Question::default();
+        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
+        let (prediction, note) = predict_with(&rows, &question, Some(Durability::Disk));
+        assert_eq!(prediction, predict(&rows, &question));
+        assert!(note.contains("leaves out the fsync"), "{note}");
     }
 
     #[test]
     fn a_disk_write_is_never_said_to_be_faster_than_one_in_memory() {
-        let in_memory = predict(&rows(&SimulatedLoad::new(8), 4000, 1), &Question::default());
-        let mut on_disk = in_memory.clone();
-        let quick = TimedWrite { synced_us: vec![1; 5], ..TimedWrite::default() };
-        assert!(add_fsyncs(&mut on_disk, &vec![quick; 50]).is_some());
-        assert_eq!(on_disk, in_memory);
-    }
-
-    #[test]
-    fn real_writes_replace_the_estimate() {
-        let real = TimedWrite { synced_us: vec![7_000], ..TimedWrite::default() };
-        let latencies = latencies(&[trials(), vec![real; 50]].concat(), None);
-        let shown =
-            Vec::from_iter(latencies.iter().map(|one| (one.source, one.writes, one.p50_ms, one.p95_ms)));
-        assert_eq!(shown, [("measured", 50, 7.0, Some(7.0))]);
+        let rows = on_disk(&rows(&SimulatedLoad::new(8), 4000, 1), 1);
+        let question = Question::default();
+        let p99_ms = |prediction: Prediction| prediction.quorums[2].p99_ms.unwrap().value;
+        let with_fsync = predict_with(&rows, &question, Some(Durability::Disk)).0;
+        assert!(p99_ms(with_fsync) >= p99_ms(predict(&rows, &question)));
     }
 }

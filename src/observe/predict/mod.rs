@@ -21,8 +21,8 @@
 //! # Caveats
 //! - A figure says what *one* write would have met at the leader with another quorum. If all clients changed theirs, the
 //!   load would change too: clients that are answered sooner write more. `client` has a model of that, and `outlook` joins both.
-//! - In quorum mode a row ends with the acknowledgements, before any fsync, so the figures are those of `memory` writes whatever
-//!   the clients asked for. `disk` has the latency of `disk` writes, after which no more reads are stale than predicted.
+//! - In quorum mode the figures end with the acknowledgements, so they are those of `memory` writes whatever
+//!   the clients asked for. `disk` has the latency of `disk` writes, after which no more reads are stale.
 //! - The bands cover the error of sampling under lasting conditions. A stall that happens once a minute is not in ten
 //!   seconds of rows, and not in their bands.
 //! - The clocks of the nodes are not synchronised. What that leaves open has a band of its own, `clock_low` to `clock_high`.
@@ -54,7 +54,6 @@ use utoipa::ToSchema;
 
 pub use bands::{LatencyBand, ShareBand};
 pub use calibration::{Calibration, Coverage, Measured, MeasuredStaleness};
-pub(crate) use disk::DiskLatency;
 pub(crate) use outlook::{Outlook, outlook};
 pub(crate) use recommend::needs::{Needs, advise};
 pub(crate) use recommend::{Recommendation, recommend};

@@ -11,7 +11,6 @@ use super::client::ClientLoad;
 use super::disk::{self, DiskLatency};
 use super::window::RowWindow;
 use super::{Calibration, LatencyBand, Prediction, Question, QuorumPrediction, WhatIf, as_texts, predict_in};
-use crate::observe::fsyncs::TimedWrite;
 use crate::observe::rows::Row;
 
 /// What every quorum would cost and buy.
@@ -52,15 +51,10 @@ pub(crate) struct Outlook {
     #[serde(rename = "if", skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     #[schema(value_type = Vec<String>)]
     what_if: Vec<WhatIf>,
-    #[serde(skip)]
-    load: Option<ClientLoad>,
-}
-
-impl Outlook {
-    /// What the same clients would see with `durability=disk`.
-    pub(crate) fn with_disks(&self, timed: &[TimedWrite]) -> Vec<DiskLatency> {
-        disk::latencies(timed, self.load)
-    }
+    /// Quorum mode: the latency of the recorded `disk` writes, for each quorum that they have reached. `quorums`
+    /// leaves out the fsync.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    disk: Vec<DiskLatency>,
 }
 
 /// The costs of one quorum, and its benefits.
@@ -114,7 +108,8 @@ pub(crate) fn outlook(rows: &[Arc<Row>], cycles_us: Option<&[Option<u64>]>, ques
         calibration,
         message,
         note,
+        // No fsync was timed under the hypothetical changes.
+        disk: if what_if.is_empty() { disk::latencies(&window.rows, load) } else { Vec::new() },
         what_if,
-        load,
     }
 }

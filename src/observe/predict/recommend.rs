@@ -1,7 +1,7 @@
 //! The choice of a quorum for given limits on latency and staleness. PURE.
 //!
 //! A larger quorum is slower, and leaves fewer reads stale. The best choice is the smallest one that is within both limits.
-//! Both figures come from the same rows, by [`predict`]. `needs` chooses by failures first.
+//! Both figures come from the same rows, by [`super::predict`]. `needs` chooses by failures first.
 
 pub(super) mod needs;
 
@@ -11,10 +11,9 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::bands::{LatencyBand, as_percent};
-use super::disk::add_fsyncs;
-use super::{Question, QuorumPrediction, StaleReads, predict};
-use crate::mode::Mode;
-use crate::observe::fsyncs::TimedWrite;
+use super::disk::predict_with;
+use super::{Question, QuorumPrediction, StaleReads};
+use crate::mode::{Durability, Mode};
 use crate::observe::rows::Row;
 
 /// Limits that a quorum has to meet.
@@ -62,17 +61,16 @@ pub(crate) struct Candidate {
 /// so they are chosen only if `below` is set. The reason speaks of them in any case. In raft mode a quorum below the majority
 /// is never chosen: the write would wait for the majority all the same.
 ///
-/// The writes also wait for fsyncs like those of `timed`, if it has any.
+/// `durability` is the cluster's default, and `None` in raft mode.
 pub(crate) fn recommend(
     rows: &[Arc<Row>],
-    timed: &[TimedWrite],
+    durability: Option<Durability>,
     slo: &Slo,
     write_quorum: usize,
     below: bool,
 ) -> Recommendation {
     let question = Question { r: slo.r, times_ms: vec![slo.t_ms], ..Question::default() };
-    let mut prediction = predict(rows, &question);
-    let disk_note = add_fsyncs(&mut prediction, timed).unwrap_or_default();
+    let (prediction, disk_note) = predict_with(rows, &question, durability);
     if let Some(why) = prediction.message {
         return Recommendation { quorum: None, why, candidates: Vec::new() };
     }
@@ -104,7 +102,7 @@ pub(crate) fn recommend(
         ),
         (None, None) => obstacles(&all, slo),
     };
-    Recommendation { quorum: best.map(|best| best.quorum), why: why + &disk_note, candidates }
+    Recommendation { quorum: best.map(|best| best.quorum), why: why + disk_note, candidates }
 }
 
 impl Candidate {
@@ -170,13 +168,13 @@ fn obstacles(candidates: &[Candidate], slo: &Slo) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::simulation::{SimulatedLoad, rows};
+    use super::super::simulation::{SimulatedLoad, on_disk, rows};
     use super::*;
 
     /// With the simulated rows, p99 goes from 0.85 ms (quorum 1) to 1.35 ms (5), and stale reads from 74 % to none.
     fn answer(max_stale: f64, p99_ms: f64, write_quorum: usize, below: bool) -> Recommendation {
         let slo = Slo { max_stale, t_ms: 0.0, r: 1, p99_ms };
-        recommend(&rows(&SimulatedLoad::new(8), 4000, 1), &[], &slo, write_quorum, below)
+        recommend(&rows(&SimulatedLoad::new(8), 4000, 1), None, &slo, write_quorum, below)
     }
 
     #[test]
@@ -194,11 +192,10 @@ mod tests {
 
     #[test]
     fn the_latency_limit_holds_for_writes_that_wait_for_disks() {
-        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
-        let timed = vec![TimedWrite { synced_us: vec![7_000; 5], ..TimedWrite::default() }; 50];
+        let rows = on_disk(&rows(&SimulatedLoad::new(8), 4000, 1), 7_000);
         for (p99_ms, quorum) in [(1.25, None), (8.0, Some(3))] {
             let slo = Slo { max_stale: 0.4, t_ms: 0.0, r: 1, p99_ms };
-            let choice = recommend(&rows, &timed, &slo, 1, false);
+            let choice = recommend(&rows, Some(Durability::Disk), &slo, 1, false);
             assert_eq!(choice.quorum, quorum, "{}", choice.why);
             assert!(choice.why.contains("at most 7 ms"), "{}", choice.why);
             assert!(choice.why.contains("measured for durability=disk"), "{}", choice.why);
@@ -246,7 +243,7 @@ mod tests {
             Arc::new(Row { mode: Mode::Raft, commit_us: row.kth_ack_us(3), ..Row::clone(row) })
         };
         let rows: Vec<_> = rows(&SimulatedLoad::new(8), 4000, 1).iter().map(in_raft).collect();
-        let ask = |p99_ms| recommend(&rows, &[], &Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms }, 4, true);
+        let ask = |p99_ms| recommend(&rows, None, &Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms }, 4, true);
         assert_eq!((ask(9.0).quorum, ask(9.0).candidates[0].quorum), (Some(3), 3));
         assert!(ask(0.1).why.contains("None is fast enough: even with 3, "), "{}", ask(0.1).why);
     }
@@ -254,7 +251,7 @@ mod tests {
     #[test]
     fn too_few_rows_recommend_nothing() {
         let slo = Slo { max_stale: 1.0, t_ms: 0.0, r: 1, p99_ms: 9.0 };
-        let answer = recommend(&rows(&SimulatedLoad::new(1), 50, 1), &[], &slo, 1, false);
+        let answer = recommend(&rows(&SimulatedLoad::new(1), 50, 1), None, &slo, 1, false);
         assert_eq!((answer.quorum, answer.candidates), (None, Vec::new()));
         assert_eq!(answer.why, "50 writes have been recorded, and 200 are needed.");
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::rows::{FollowerTimes, Probe, Row};
 
 /// The load and the links that are simulated. Times are microseconds.
@@ -138,6 +138,7 @@ impl SimulatedLeader<'_> {
                 sent_us: None,
                 visible_us: None,
                 ack_us: None,
+                synced_us: None,
                 batch: None,
             });
         }
@@ -146,6 +147,7 @@ impl SimulatedLeader<'_> {
             key: format!("key/{}", entry % 10).into(),
             bytes: 100,
             mode: Mode::Quorum,
+            durability: None,
             arrived_us: now_us,
             quorum: self.load.quorums[entry % self.load.quorums.len()],
             timeout_us: 2_000_000,
@@ -218,4 +220,14 @@ fn probed(entry: SimulatedWrite, rng: &mut Rng) -> Row {
 
 fn exponential(rng: &mut Rng, mean: f64) -> f64 {
     -mean * (1.0 - rng.f64()).ln()
+}
+
+/// The same rows as `disk` writes, which every follower has synced after this time.
+pub(super) fn on_disk(rows: &[Arc<Row>], synced_us: u64) -> Vec<Arc<Row>> {
+    let synced = |row: &Arc<Row>| {
+        let mut row = Row { durability: Some(Durability::Disk), ..Row::clone(row) };
+        row.followers.iter_mut().for_each(|times| times.synced_us = Some(synced_us));
+        Arc::new(row)
+    };
+    rows.iter().map(synced).collect()
 }

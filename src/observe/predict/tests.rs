@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::recommend::Slo;
 use super::simulation::{SimulatedLoad, recorded, rows};
 use super::*;
-use crate::mode::Mode;
+use crate::mode::{Durability, Mode};
 use crate::observe::rows::{FollowerTimes, Probe, decode, encode};
 use crate::size::size;
 
@@ -33,6 +33,7 @@ fn strange_rows(seed: u64) -> Vec<Arc<Row>> {
                 sent_us: maybe(rng, sent_us),
                 visible_us: (rng.f64() >= lost).then_some(bounds_us),
                 ack_us: maybe(rng, ack_us),
+                synced_us: None,
                 batch: maybe(rng, 1),
             }
         };
@@ -42,6 +43,7 @@ fn strange_rows(seed: u64) -> Vec<Arc<Row>> {
             key: format!("{}", version % 2).into(),
             bytes: 0,
             mode,
+            durability: None,
             arrived_us: instant(&mut rng),
             quorum: rng.usize(0..followers + 2),
             timeout_us: instant(&mut rng),
@@ -293,6 +295,6 @@ proptest! {
             prop_assert!(0.0 <= band.low && band.low <= band.high.unwrap_or(f64::MAX), "{band:?}");
         }
         prop_assert!(expected_of_probe(&rows, r, "f1", t_ms).is_none_or(|share| (0.0..=1.0).contains(&share)));
-        recommend(&rows, &[], &Slo { max_stale: 0.1, t_ms, r, p99_ms: t_ms }, r, false);
+        recommend(&rows, Some(Durability::Disk), &Slo { max_stale: 0.1, t_ms, r, p99_ms: t_ms }, r, false);
     }
 }

@@ -276,6 +276,57 @@ fn predict_and_bench_show_each_quorum_in_memory_and_on_disk() {
     assert!(succeeds(&["predict", "--url", &url]).contains("P50 with durability=disk: quorum 1"));
 }
 
+/// Keeps out a trace and a row that end with the acknowledgements, long before the response.
+#[test]
+fn a_traced_disk_write_reports_the_fsyncs_that_it_waited_for() {
+    let mut durable = Durable::new(3, 2, &[]);
+    durable.cluster.nodes[3].set("DATA_DIR", ":memory:");
+    durable.start_all();
+    let leader = durable.leader();
+
+    for (durability, disks) in [("disk", 2), ("memory", 0)] {
+        let response = leader.try_write(&format!("?trace=true&durability={durability}"), "k", 1).ok();
+        let acks = response["acknowledged_by"].as_array().unwrap();
+        let synced = Vec::from_iter(acks.iter().filter(|ack| ack["synced_ms"].is_f64()));
+        assert_eq!(synced.len(), disks, "{response}");
+        for ack in &synced {
+            let times_ms = [&ack["ms"], &ack["synced_ms"], &response["latency_ms"]].map(|ms| ms.as_f64());
+            assert!(times_ms.is_sorted(), "{response}");
+        }
+
+        let path = format!("/predict/rows?version={}", response["version"]);
+        let row: Value = until("its row is settled", || {
+            serde_json::from_str(&leader.text("GET", &path, None).1).map_err(|error| error.to_string())
+        });
+        let followers = row["followers"].as_array().unwrap();
+        assert_eq!(row["durability"], durability);
+        assert_eq!(followers.iter().filter(|times| times["synced_us"].is_u64()).count(), disks, "{row}");
+    }
+}
+
+/// Keeps out a latency on disk that no `disk` write has shown.
+#[test]
+fn the_load_brings_figures_for_disks_only_when_it_asks_for_them() {
+    let durable = Durable::started(2, 1, &[("DURABILITY", "disk"), ("CLUSTER_TOKEN", "")]);
+    let leader = durable.leader();
+    let switch = |body: &str| assert_eq!(leader.text("PUT", "/api/load", Some(body)).0, 200);
+    let await_advice = |words: &str| {
+        until(words, || {
+            let why = leader.get("/predict/recommend?survive=1&p99_ms=900")?.body["why"].to_string();
+            if why.contains(words) { Ok(()) } else { Err(why) }
+        });
+    };
+
+    switch(r#"{"running":true}"#);
+    await_advice("leaves out the fsync");
+    assert!(leader.get("/predict").unwrap().body.get("disk").is_none());
+
+    switch(r#"{"running":true,"durability":"disk"}"#);
+    await_advice("measured for durability=disk");
+    assert_eq!(leader.get("/predict").unwrap().body["disk"][0]["source"], "measured");
+    assert_eq!(leader.get("/api/load").unwrap().body["durability"], "disk");
+}
+
 #[test]
 fn too_few_disks_for_a_restart_without_an_operator_are_reported() {
     let mut durable = Durable::new(3, 1, &[]);

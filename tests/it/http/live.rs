@@ -75,7 +75,7 @@ fn predictions_offline_have_the_digits_of_the_server() {
         .unwrap();
     offline.stdin.as_ref().unwrap().write_all(rows.as_bytes()).unwrap();
     let offline: Value = serde_json::from_slice(&offline.wait_with_output().unwrap().stdout).unwrap();
-    for name in ["status", "node_id", "mode", "sampled", "write_quorum", "durability", "disk"] {
+    for name in ["status", "node_id", "mode", "sampled", "write_quorum", "durability"] {
         served.as_object_mut().unwrap().remove(name);
     }
     assert_eq!(offline, served);

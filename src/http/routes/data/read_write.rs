@@ -96,7 +96,11 @@ pub(super) struct Stored<'a> {
 #[derive(Serialize, ToSchema)]
 struct AckResponse {
     node_id: String,
+    /// The time until the leader knew that it had the write.
     ms: f64,
+    /// A `disk` write in quorum mode: the time until it reported the fsync. Absent if it has not yet, and so does not count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    synced_ms: Option<f64>,
 }
 
 /// Store a value; answered once the quorum of followers holds it.
@@ -291,8 +295,11 @@ pub(crate) async fn store(api: &Api, request: KeyChange) -> Result<Response, Api
 impl<'a> Stored<'a> {
     pub(super) fn new(api: &'a Api, written: &'a Written, traced_since: Option<Instant>) -> Stored<'a> {
         let ms = |duration: Duration| duration.as_micros() as f64 / 1e3;
-        let ack =
-            |Acknowledgement { node_id, after }| AckResponse { node_id: node_id.to_string(), ms: ms(after) };
+        let ack = |ack: Acknowledgement| AckResponse {
+            node_id: ack.node_id.to_string(),
+            ms: ms(ack.after),
+            synced_ms: ack.synced_after.map(ms),
+        };
         let latency_ms = traced_since.map(|since| ms(since.elapsed()));
         // A write that another node has done was recorded there.
         let acknowledgements =

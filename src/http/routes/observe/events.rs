@@ -353,10 +353,8 @@ struct Flight<'a> {
 
 impl Flight<'_> {
     fn new(row: &Row, of: usize) -> Flight<'_> {
-        let outcome = match row.answered_us {
-            Some(_) => "success",
-            None => "quorum_timeout",
-        };
+        let is_synced = row.on_disk_us(row.quorum).is_none_or(|synced_us| synced_us <= row.timeout_us);
+        let outcome = if row.answered_us.is_some() && is_synced { "success" } else { "quorum_timeout" };
         Flight { row, outcome, sampled: format!("1 of {of}") }
     }
 }

@@ -19,8 +19,10 @@ use crate::http::codec::response::{SuccessStatus, serialized};
 use crate::http::extract::{JsonBody, NoBody};
 use crate::http::openapi::errors::{BodyErrors, LeaderErrors, ServiceErrors, TokenErrors};
 use crate::http::routes::data::conditions;
+use crate::mode::Durability;
 use crate::reason::Reason;
 use crate::replication::outcome::{MemberError, millis};
+use crate::replication::quorum::DurabilityStatus;
 use crate::replication::status::{ClusterView, Role};
 use crate::wire::RELAYED;
 
@@ -33,6 +35,8 @@ struct LoadResponse<'a> {
     status: SuccessStatus,
     node_id: &'a str,
     running: bool,
+    /// `memory` or `disk`: what the writes ask for. Raft mode always waits for the disk.
+    durability: &'static str,
     /// The rate while it runs. A slow cluster gets fewer.
     writes_per_s: u32,
     /// The time until it ends by itself; null unless it runs.
@@ -49,6 +53,9 @@ struct LoadResponse<'a> {
 #[serde(deny_unknown_fields)]
 struct LoadRequest {
     running: bool,
+    /// `memory` (the default) or `disk`. It also changes a load that runs.
+    #[schema(value_type = Option<String>)]
+    durability: Option<Durability>,
 }
 
 /// Whether the leader makes a load of its own.
@@ -76,6 +83,7 @@ fn show(api: &Api) -> Response {
         status: SuccessStatus::Success,
         node_id: &api.node_id,
         running: state.ends_at.is_some(),
+        durability: state.durability.as_str(),
         writes_per_s: Load::WRITES_PER_S,
         ends_in_ms: state.ends_at.map(|end| millis(end.saturating_duration_since(Instant::now()))),
         acknowledged: state.acknowledged,
@@ -86,7 +94,7 @@ fn show(api: &Api) -> Response {
 
 /// Start or stop writes to 64 hidden keys, with each quorum in turn. They end after five minutes, or with the leadership.
 ///
-/// The leader writes 250 times a second, below `_quorate/probe/load/`. In quorum mode the writes ask for `durability=memory`.
+/// The leader writes 250 times a second, below `_quorate/probe/load/`.
 #[utoipa::path(put, path = "/api/load", operation_id = "switch_load", tag = "cluster", request_body = LoadRequest,
     security((), ("cluster_token" = [])),
     responses((status = 200, description = "The load from now on", body = LoadResponse), TokenErrors, BodyErrors, LeaderErrors))]
@@ -95,10 +103,20 @@ pub(crate) async fn switch(
     JsonBody(head, body): JsonBody,
 ) -> Result<Response, ApiError> {
     conditions::check_none(&head)?;
-    let LoadRequest { running } = object(&body, api.bounds())?;
+    let LoadRequest { running, durability } = object(&body, api.bounds())?;
+    let durability = durability.unwrap_or(Durability::Memory);
+
+    if running
+        && durability == Durability::Disk
+        && let Some(DurabilityStatus::Leader(leader)) = api.replication.durability()
+        && leader.disks_up == 0
+    {
+        return Err(ApiError::invalid("durability=disk needs followers with a disk, and none is up"));
+    }
+
     let ClusterView { role, leader, .. } = api.replication.status();
     match (role, running) {
-        (Role::Leader, true) => api.load.start(),
+        (Role::Leader, true) => api.load.start(durability),
         (Role::Leader, false) => api.load.stop(),
         _ => return Err(MemberError::NotLeader { leader }.into()),
     }

@@ -24,13 +24,9 @@ use crate::http::openapi::errors::PredictErrors;
 use crate::http::turns::whole_turn;
 use crate::mode::Durability;
 use crate::observe;
-use crate::observe::fsyncs::TimedWrite;
-use crate::observe::predict::{
-    DiskLatency, Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook,
-};
+use crate::observe::predict::{Needs, Outlook, Question, Recommendation, WhatIf, advise, outlook};
 use crate::observe::rows::encode_with_cycle;
 use crate::reason::Reason;
-use crate::replication::Replication;
 use crate::replication::quorum::DurabilityStatus;
 use crate::replication::rows::{NotLeading, RecordedRows};
 use crate::security::Role;
@@ -55,9 +51,6 @@ pub(crate) struct PredictionResponse {
     #[serde(flatten)]
     #[schema(inline)]
     content: Outlook,
-    /// Quorum mode: the latency with `durability=disk`, for the quorums that the followers' disks can reach. `quorums` is with `memory`.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    disk: Vec<DiskLatency>,
     /// Quorum mode: `memory` or `disk`, what a write gets unless it asks for the other.
     #[serde(skip_serializing_if = "Option::is_none")]
     durability: Option<&'static str>,
@@ -150,18 +143,11 @@ async fn prediction(
     recorded: RecordedRows,
     question: Question,
 ) -> Result<PredictionResponse, ApiError> {
-    // Syncs are not timed by key or by link.
-    let timed = match &api.replication {
-        Replication::Leader(leader) if question.prefix.is_none() && question.what_if.is_empty() => {
-            leader.timed_writes()
-        }
-        _ => Vec::new(),
-    };
     let source = Source::new(api, &recorded);
     let durability = default_durability(api).map(Durability::as_str);
     aside(move || {
         let content = outlook(&recorded.rows, Some(&recorded.cycles_us), &question);
-        PredictionResponse { source, disk: content.with_disks(&timed), durability, content }
+        PredictionResponse { source, durability, content }
     })
     .await
 }
@@ -171,14 +157,6 @@ fn default_durability(api: &Api) -> Option<Durability> {
     match api.replication.durability()? {
         DurabilityStatus::Leader(leader) => Some(leader.default),
         DurabilityStatus::Follower { .. } => None,
-    }
-}
-
-/// The timed fsyncs, if a write waits for such ones by default.
-fn awaited_fsyncs(api: &Api) -> Vec<TimedWrite> {
-    match (&api.replication, default_durability(api)) {
-        (Replication::Leader(leader), Some(Durability::Disk)) => leader.timed_writes(),
-        _ => Vec::new(),
     }
 }
 
@@ -225,7 +203,7 @@ fn parse_ms(name: &str, text: &str) -> Result<f64, String> {
         ("tolerate" = Option<u64>, Query, description = "How many failures must not stop writes: of followers, or in raft mode of any members; 0 if only `survive` is given"),
         ("max_stale" = Option<f64>, Query, description = "The share of reads that may be stale, from 0 to 1"),
         ("t_ms" = Option<f64>, Query, description = "The time from a write's response to the read, in milliseconds; 0 if it is not given"),
-        ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds, with the cluster's default durability"),
+        ("p99_ms" = Option<f64>, Query, description = "What 99 % of the writes must not exceed at the leader, in milliseconds. If the default durability is disk, that includes the fsync once such writes are recorded"),
         ("r" = Option<u64>, Query, minimum = 1, description = "Followers that a read asks; 1 if it is not given"),
         ("below" = Option<bool>, Query, description = "Consider quorums below WRITE_QUORUM too, which survive fewer failures. `survive` and `tolerate` always do"),
     ),
@@ -255,12 +233,12 @@ pub(crate) async fn recommend(
     };
     let source = Source::new(&api, &recorded);
     let RecordedRows { rows, mode, followers, write_quorum, .. } = recorded;
-    let timed = awaited_fsyncs(&api);
+    let durability = default_durability(&api);
     let (content, eligible) = aside(move || {
         if !is_by_failures {
-            return (observe::predict::recommend(&rows, &timed, &needs.slo(), write_quorum, below), None);
+            return (observe::predict::recommend(&rows, durability, &needs.slo(), write_quorum, below), None);
         }
-        let advice = advise(&rows, &timed, &needs, mode, followers);
+        let advice = advise(&rows, durability, &needs, mode, followers);
         (advice.choice, Some(advice.eligible))
     })
     .await?;
@@ -286,19 +264,21 @@ fn parse_needs(query: &Query<'_>) -> Result<Needs, String> {
 /// The rows that predictions are made from, for whoever wants to check them.
 ///
 /// Each row is one write; above 1,000 writes per second, only the share `sampled` is recorded. Times are microseconds since its arrival, on the leader's clock.
-/// `GET /predict/rows?version=N` returns one write's row, once every follower has acknowledged it or timed out. `?trace=true` exempts a write from sampling.
+/// `GET /predict/rows?version=N` returns one write's row, once every follower has acknowledged it, and synced a `disk` write, or timed out. `?trace=true` exempts a write from sampling.
 ///
 /// | field | meaning |
 /// |---|---|
 /// | `version`, `key`, `bytes`, `mode` | the write |
+/// | `durability` | quorum mode: `memory` or `disk` |
 /// | `arrived_us` | its arrival, since the first recorded write |
 /// | `quorum`, `timeout_us`, `answered_us` | what the client waited for, how long at most, and when it got its response (`null`: not in time). In quorum mode that is without the wait for an fsync |
 /// | `commit_us` | raft mode: when a majority had it on disk |
 /// | `followers[].delay_us`, `sent_us`, `ack_us` | the injected delay, the departure and the acknowledgement (`null`: not within `WRITE_TIMEOUT`) |
+/// | `followers[].synced_us` | a `disk` write in quorum mode: the report of its fsync (absent: none in time) |
 /// | `followers[].visible_us` | the earliest and the latest instant from which a read there sees it |
 /// | `followers[].batch` | the number of the message |
 /// | `probes` | reads that tested its visibility |
-/// | `format`, `cycle_us` | 2, and the cycle of the connection that wrote last (`null`: it was new, or another row has it). Rows without them give no `client_p50_ms` |
+/// | `format`, `cycle_us` | 3, and the cycle of the connection that wrote last (`null`: it was new, or another row has it). Rows without them give no `client_p50_ms` |
 #[utoipa::path(get, path = "/predict/rows", operation_id = "predict_rows", tag = "predict",
     params(("version" = Option<u64>, Query, description = "Only the row of this write, once it is complete")),
     responses(

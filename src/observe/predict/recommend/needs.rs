@@ -8,10 +8,9 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{Candidate, Recommendation, Slo};
-use crate::mode::Mode;
-use crate::observe::fsyncs::TimedWrite;
-use crate::observe::predict::disk::add_fsyncs;
-use crate::observe::predict::{Question, predict};
+use crate::mode::{Durability, Mode};
+use crate::observe::predict::Question;
+use crate::observe::predict::disk::predict_with;
 use crate::observe::rows::Row;
 
 /// What a user asks of a quorum.
@@ -43,18 +42,17 @@ pub(crate) struct QuorumAdvice {
 
 /// Finds the smallest quorum that meets `needs` in a cluster with that many followers. Only the limits need `rows`.
 ///
-/// `timed` has the fsyncs that writes wait for, and is empty unless the cluster's default is `disk`.
+/// `durability` is the cluster's default, and `None` in raft mode.
 pub(crate) fn advise(
     rows: &[Arc<Row>],
-    timed: &[TimedWrite],
+    durability: Option<Durability>,
     needs: &Needs,
     mode: Mode,
     followers: usize,
 ) -> QuorumAdvice {
     let size = ClusterSize { mode, followers };
     let question = Question { r: needs.r, times_ms: vec![needs.t_ms], ..Question::default() };
-    let mut prediction = predict(&at_running_followers(rows), &question);
-    let disk_note = add_fsyncs(&mut prediction, timed);
+    let (prediction, disk_note) = predict_with(&at_running_followers(rows), &question, durability);
 
     let candidate = |quorum| {
         let figures = prediction.quorums.iter().find(|each| each.quorum == quorum);
@@ -87,9 +85,8 @@ pub(crate) fn advise(
     if let Some(named) = best.or(eligible.first().filter(|_| prediction.message.is_some())) {
         why.push_str(&size.restart_warning(named, &eligible, needs.tolerate));
     }
-    if mode == Mode::Quorum && needs.p99_ms.is_some() && !eligible.is_empty() {
-        let memory_note = " The latency is that of durability=memory: with disk, an fsync comes on top.";
-        why.push_str(disk_note.as_deref().unwrap_or(memory_note));
+    if needs.p99_ms.is_some() && !eligible.is_empty() {
+        why.push_str(disk_note);
     }
     let quorum = best.map(|best| best.quorum);
     let eligible = eligible.iter().map(|each| each.quorum).collect();
@@ -237,7 +234,7 @@ fn counted(count: u64, noun: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observe::predict::simulation::{SimulatedLoad, rows};
+    use crate::observe::predict::simulation::{SimulatedLoad, on_disk, rows};
     use crate::observe::predict::what_if::apply;
 
     fn failures(survive: u64, tolerate: u64) -> Needs {
@@ -275,7 +272,7 @@ mod tests {
             (Mode::Raft, 2, failures(0, 2), vec![], "this cluster has 3."),
             (Mode::Raft, 0, failures(0, 0), vec![0], "survives 0 failures"),
         ] {
-            let advice = advise(&[], &[], &needs, mode, followers);
+            let advice = advise(&[], None, &needs, mode, followers);
             assert!(advice.choice.why.contains(said), "{advice:?}");
             assert_eq!(advice.choice.quorum, eligible.first().copied());
             assert_eq!(advice.eligible, eligible);
@@ -301,7 +298,7 @@ mod tests {
             (Mode::Quorum, 0, failures(0, 0), None),
             (Mode::Raft, 4, failures(2, 2), None),
         ] {
-            let why = advise(&[], &[], &needs, mode, followers).choice.why;
+            let why = advise(&[], None, &needs, mode, followers).choice.why;
             assert_eq!(why.contains("the leader cannot restart"), ending.is_some(), "{why}");
             assert!(ending.is_none_or(|ending| why.ends_with(ending)), "{why}");
         }
@@ -310,7 +307,7 @@ mod tests {
     #[test]
     fn a_quorum_that_allows_a_restart_is_held_against_the_latency_limit() {
         let rows = rows(&SimulatedLoad::new(8), 4000, 1);
-        let ask = |p99_ms| advise(&rows, &[], &Needs { p99_ms, ..failures(2, 2) }, Mode::Quorum, 5).choice;
+        let ask = |p99_ms| advise(&rows, None, &Needs { p99_ms, ..failures(2, 2) }, Mode::Quorum, 5).choice;
         let why = ask(ask(None).candidates[1].p99_ms.map(|p99| p99.value)).why;
         assert!(why.contains("With quorum 3 it can, but that is beyond the latency limit."), "{why}");
     }
@@ -326,22 +323,27 @@ mod tests {
             (Some(1.0), None, None, "within the limits. With quorum 2, 99 % of writes"),
             (None, Some(0.2), None, "With quorum 3, "),
         ] {
-            let choice =
-                advise(&rows, &[], &Needs { p99_ms, max_stale, ..failures(2, 2) }, Mode::Quorum, 5).choice;
+            let choice = advise(
+                &rows,
+                Some(Durability::Memory),
+                &Needs { p99_ms, max_stale, ..failures(2, 2) },
+                Mode::Quorum,
+                5,
+            )
+            .choice;
             assert!(choice.quorum == quorum && choice.why.contains(said), "{choice:?}");
         }
         let unchecked =
-            advise(&[], &[], &Needs { p99_ms: Some(2.0), ..failures(2, 2) }, Mode::Quorum, 5).choice;
+            advise(&[], None, &Needs { p99_ms: Some(2.0), ..failures(2, 2) }, Mode::Quorum, 5).choice;
         assert!(unchecked.quorum.is_none() && unchecked.why.contains("cannot be checked"), "{unchecked:?}");
     }
 
     #[test]
     fn with_disks_the_latency_limit_counts_the_fsync() {
-        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
-        let timed = vec![TimedWrite { synced_us: vec![7_000; 5], ..TimedWrite::default() }; 50];
+        let rows = on_disk(&rows(&SimulatedLoad::new(8), 4000, 1), 7_000);
         for (p99_ms, quorum) in [(2.0, None), (8.0, Some(2))] {
             let needs = Needs { p99_ms: Some(p99_ms), ..failures(2, 2) };
-            let choice = advise(&rows, &timed, &needs, Mode::Quorum, 5).choice;
+            let choice = advise(&rows, Some(Durability::Disk), &needs, Mode::Quorum, 5).choice;
             assert_eq!(choice.quorum, quorum, "{choice:?}");
             assert!(choice.why.contains("durability=disk") && !choice.why.contains("memory"), "{choice:?}");
         }
@@ -353,7 +355,7 @@ mod tests {
         let down = [0, 1].map(|index| format!("{}:down", rows[0].followers[index].node_id).parse().unwrap());
         let rows: Vec<_> = rows.iter().map(|row| Arc::new(apply(&down, row))).collect();
         for max_stale in [None, Some(0.01), Some(1.0)] {
-            let choice = advise(&rows, &[], &Needs { max_stale, ..failures(3, 2) }, Mode::Quorum, 5).choice;
+            let choice = advise(&rows, None, &Needs { max_stale, ..failures(3, 2) }, Mode::Quorum, 5).choice;
             assert_eq!(choice.quorum, Some(3), "{choice:?}");
         }
     }

@@ -48,8 +48,7 @@ impl Leader {
         progress.entries_accepted();
         self.note_response(core, link, was_up, now);
 
-        // Measurements, watches and reads wait for these versions too.
-        self.time_held(core, now);
+        // Watches and reads wait for these versions too.
         self.advance_watches(core);
         self.notify_reads();
     }

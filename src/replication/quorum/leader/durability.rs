@@ -10,7 +10,6 @@ use super::wait::Waited;
 use super::{Core, Leader};
 use crate::mode::Durability;
 use crate::mode::recovery_quorum;
-use crate::observe::fsyncs::TimedWrite;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::quorum::LeaderDurability;
 use crate::replication::quorum::progress::Progress;
@@ -140,35 +139,12 @@ impl Leader {
         }
     }
 
-    /// Asks for the sync of a group that has just been stored, if it needs one or may be timed.
-    pub(super) fn sync_if_needed(
-        &self,
-        core: &mut Core,
-        group: Group,
-        durability: Durability,
-        is_sampled: bool,
-        now: Instant,
-    ) {
-        let is_disk = durability == Durability::Disk;
-        let is_timed = is_sampled
-            && core.fsyncs.begin(
-                group.last,
-                self.goal_of_write(group.last),
-                !is_disk,
-                self.disks_up(core),
-                now,
-            );
+    /// Asks for the sync of a group that has just been stored, if it needs one.
+    pub(super) fn sync_if_needed(&self, core: &mut Core, group: Group, durability: Durability) {
         let step = (self.settings.limits.max_tail / SYNCS_PER_TAIL).max(1);
-        if is_disk || is_timed || (group.first - 1) / step < group.last / step {
+        if durability == Durability::Disk || (group.first - 1) / step < group.last / step {
             self.want_sync(core, group.last);
         }
-    }
-
-    /// Lets the trial in flight know which of the followers with a disk hold it.
-    pub(super) fn time_held(&self, core: &mut Core, now: Instant) {
-        let members = core.progress.iter().take(self.follower_count());
-        let disks = members.filter(|progress| progress.is_complete() && progress.directory().is_some());
-        core.fsyncs.held(|goal| disks.filter(|progress| goal.is_within(progress.held())).count(), now);
     }
 
     /// Records what `link`'s follower reports as synced: every version up to `through`, and the ranges `above`.
@@ -184,6 +160,8 @@ impl Leader {
         let progress = &mut core.progress[link];
         let known = progress.synced().unwrap_or(0);
         if progress.incarnation() == Some(incarnation) && progress.note_synced(through, above) {
+            // Before the clients are woken: one that asked for a trace finds this fsync in it.
+            self.time_sync(core, link, known);
             self.release_synced(core, known);
             self.advance_watches(core);
             self.notify_reads();
@@ -208,7 +186,6 @@ impl Leader {
         let count = |goal| count_synced(&core.progress[..self.follower_count()], goal);
         // A client that has disconnected needs no response.
         core.syncs.release(above, count, |waiter, acks| _ = waiter.send(acks));
-        core.fsyncs.synced(above, count, Instant::now());
     }
 
     /// Waits until `quorum` followers have reached `goal`. Either way it returns how many have.
@@ -251,12 +228,6 @@ impl Leader {
             synced_version: self.synced_by_quorum(&core),
             possible_loss: core.findings.possible_loss,
         }
-    }
-
-    /// The recent writes whose fsyncs were timed.
-    pub(crate) fn timed_writes(&self) -> Vec<TimedWrite> {
-        let core = self.core.lock();
-        core.fsyncs.writes(self.disks_up(&core))
     }
 }
 

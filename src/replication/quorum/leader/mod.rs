@@ -35,7 +35,7 @@ use super::delay::{DelayRange, Delays};
 use super::progress::Progress;
 use super::record::{Record, Wanted};
 use super::recovery::Wait;
-use super::syncs::{SyncGoal, Syncs};
+use super::syncs::Syncs;
 use super::tally::Tally;
 use super::{Environment, LeaderSettings};
 use crate::address::PeerUrl;
@@ -43,7 +43,6 @@ use crate::config::{FOLLOWERS_MAX, MemoryConfig};
 use crate::machine::Machine;
 use crate::mode::{Durability, Mode};
 use crate::observe::Sampler;
-use crate::observe::fsyncs::FsyncTimer;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::flow::waiting::WaitingReads;
 use crate::store::{Store, Version};
@@ -88,7 +87,6 @@ pub(crate) struct Core {
 
     /// Selects the writes whose acknowledgements are timed.
     sampler: Sampler,
-    fsyncs: FsyncTimer<SyncGoal>,
 
     /// The reason why a starting leader waits; `None` once it has its store.
     waiting_for: Option<Wait>,
@@ -199,7 +197,6 @@ impl Leader {
             backlog: Backlog::new(1, settings.limits.backlog_max_bytes),
             tally: Tally::new(1, settings.tally_slots()),
             syncs: Syncs::new(),
-            fsyncs: FsyncTimer::new(),
             record: Record::default(),
             progress: progress.collect(),
             snapshots: 0,

@@ -113,6 +113,7 @@ impl Leader {
         let entries = admitted.entries.into_iter();
         let group = core.assign_versions(entries.len());
         let constraints = Constraints::of(group, admitted.depends_on);
+        let on_disk = (options.durability == Durability::Disk).then(|| self.goal_of_write(group.last));
 
         // Readers see all of a transaction, or nothing.
         let _atomic = (!group.is_single()).then(|| self.store.begin_group());
@@ -121,8 +122,8 @@ impl Leader {
             let mut outgoing =
                 BacklogEntry::new(&entry, constraints.clone(), admitted.companion.as_ref(), now);
             if entry.version == group.last {
-                outgoing.is_sampled = self.sample(core, &entry.key, &outgoing, options);
-                self.sync_if_needed(core, group, options.durability, outgoing.is_sampled, now);
+                outgoing.is_sampled = self.sample(core, &entry.key, &outgoing, options, on_disk);
+                self.sync_if_needed(core, group, options.durability);
             }
 
             core.backlog.append(outgoing);
@@ -136,7 +137,6 @@ impl Leader {
 
         let quorum = self.quorum_of(options.quorum);
         let acks = core.open_tally(group, quorum);
-        let on_disk = (options.durability == Durability::Disk).then(|| self.goal_of_write(group.last));
         Stored { version: group.last, quorum, on_disk, acks }
     }
 

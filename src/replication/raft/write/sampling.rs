@@ -60,6 +60,7 @@ pub(crate) fn record_row(
         committed_at: Some(committed_at),
         followers: followers.iter().map(|follower| follower.node_id.clone()).collect(),
         cycle_us: rows.observer().take_cycle_us(),
+        syncs: None,
     };
     rows.committed(index, row, followers);
 }
