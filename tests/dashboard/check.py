@@ -28,6 +28,7 @@ MODULES = (
     "topology",
     "shell",
     "login",
+    "disks",
     "outage",
 )
 

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from page import Page, until
+from suite import await_curves
 
 FOLDER = Path(__file__).parents[2] / "docs/dashboard"
 MARGIN = 12
@@ -55,7 +56,7 @@ def take_charts():
         time.sleep(RECORDING_S)
         page.resize(1280, 900, scale=1.5)
         page.load()
-        until(lambda: "measured" in page.text("#cost figcaption"), 30, "there is no measured prediction")
+        await_curves(page)
         take(page, "quorums", "header", "#quorums")
         print(f"  quorum 3: {page.text('#cost strong')}; compare it with docs/bench.md")
         page.js("document.querySelector('#evidence').open = true")
@@ -94,7 +95,7 @@ def take_keys(program):
 def main(program):
     FOLDER.mkdir(parents=True, exist_ok=True)
     take_charts()
-    with Cluster(program, "quorum", **DELAYS) as cluster, Page(cluster.nodes[0].url + "/") as page:
+    with Cluster(program, "quorum", has_disks=True, **DELAYS) as cluster, Page(cluster.nodes[0].url + "/") as page:
         page.open(motion="reduce")
         page.resize(1280, 900, scale=1.5)
         until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")

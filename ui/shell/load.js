@@ -8,21 +8,26 @@ import { notify } from "./notice.js";
 
 /** Counts the reader's changes: a poll that began before one is out of date. */
 let changes = 0;
+const onDisk = $("extras").disk;
 
-/** @type {(load: {running?: boolean, writes_per_s?: number, ends_in_ms?: ?number}) => void} */
-function show({ running = false, writes_per_s, ends_in_ms }) {
+/** @type {(load: {running?: boolean, durability?: string, writes_per_s?: number, ends_in_ms?: ?number}) => void} */
+function show({ running = false, durability, writes_per_s, ends_in_ms }) {
   set($("load"), { "aria-checked": String(running) });
   const left = ends_in_ms == null ? "" : `, ${duration(ends_in_ms)} left`;
-  say($("load-state"), running ? `${count(writes_per_s)}/s${left}` : "off");
+  say($("load-state"), running ? `${durability === "disk" ? "on disk" : `${count(writes_per_s)}/s`}${left}` : "off");
   say($("start-load"), running ? "Recording…" : "Start the load").disabled = running;
 }
 
+/** @type {() => boolean} */
+const isRunning = () => $("load").ariaChecked === "true";
+
 /** @type {(running: boolean) => Promise<void>} */
 async function change(running) {
-  const { status, json } = await call("PUT", atLeader("/api/load"), { running });
+  const durability = running && onDisk.checked ? "disk" : undefined;
+  const { status, json } = await call("PUT", atLeader("/api/load"), { running, durability });
   changes++;
   if (status === 200) show(json);
-  else notify(`The load was not ${running ? "started" : "stopped"}: ${json.message}`);
+  else notify(`The load was not ${running ? (isRunning() ? "changed" : "started") : "stopped"}: ${json.message}`);
 }
 
 const refresh = poll(
@@ -40,5 +45,6 @@ on("status", (status) => {
   if (status.leader !== leader) refresh();
   leader = status.leader;
 });
-$("load").onclick = () => change($("load").ariaChecked !== "true");
+$("load").onclick = () => change(!isRunning());
+onDisk.onchange = () => isRunning() && change(true);
 $("start-load").onclick = () => change(true);

@@ -6,7 +6,7 @@ import { followerNodes } from "../core/nodes.js";
 import { counted, listed, ms, percent } from "../core/numbers.js";
 import { notify } from "../shell/notice.js";
 import { cell, chart, fromZero, shares } from "./chart.js";
-import { box, circle, estimate, labelAll, line, px, square } from "./marks.js";
+import { box, circle, estimate, label, labelAll, line, px, square } from "./marks.js";
 import { isReached, pick, picked, quorums, READS_MIN, smallestQuorum } from "./prediction.js";
 
 const QUANTILES = ["p50_ms", "p95_ms", "p99_ms"];
@@ -24,16 +24,13 @@ const numbers = () => quorums().map((each) => each.quorum);
 /** @type {(y: (each: import("./prediction.js").Quorum) => ?number) => import("./marks.js").Point[]} */
 const series = (y) => quorums().map((each) => [each.quorum, y(each)]);
 /**
- * The median at a client with durability=disk, if the followers' disks reach this quorum.
- * @type {(each: import("./prediction.js").Quorum) => ?(import("./marks.js").Band & {isEstimate: boolean})}
+ * What writes with durability=disk have shown of this quorum, if anything.
+ * @type {(each: import("./prediction.js").Quorum) => ?{p50_ms: number, writes: number}}
  */
-function onDisk({ quorum, isUnavailable }) {
-  if (isUnavailable) return null;
-  const { client_p50_ms, source } = latest.prediction?.predict?.disk?.find((each) => each.quorum === quorum) ?? {};
-  return client_p50_ms && { ...client_p50_ms, isEstimate: source !== "measured" };
-}
-/** @type {() => boolean} */
-const isDiskDefault = () => latest.prediction?.predict?.durability === "disk";
+const onDisk = ({ quorum, isUnavailable }) =>
+  isUnavailable ? null : latest.prediction.predict.disk?.find((each) => each.quorum === quorum);
+/** @type {(each: import("./prediction.js").Quorum) => number} */
+const mayBeDown = ({ quorum }) => numbers().at(-1) - quorum;
 /** @type {(band: import("./marks.js").Band) => string} */
 function withBand({ value, low, high }) {
   const plain = (end) => (end === null ? "∞" : ms(end).replace("\u00a0ms", ""));
@@ -63,7 +60,7 @@ function lines() {
   const all = [
     extras.ideal.checked && plain("ideal", "soft", (each) => each.ideal_p50_ms),
     extras.client.checked && plain("client", "client", (each) => each.client_p50_ms?.value),
-    extras.disk.checked && { name: "disk", style: "warn", predicted: onDisk },
+    extras.disk.checked && plain("disk", "warn", (each) => onDisk(each)?.p50_ms),
     ...(extras.tails.checked ? QUANTILES.toReversed() : ["p50_ms"]).map(quantile),
   ];
   return all.filter(Boolean);
@@ -111,27 +108,22 @@ const showCosts = byQuorum("cost", {
       plot.ctx.setLineDash([]);
       // To the left of the rings, which would often cover them.
       if (name === "client") for (const [x, y] of known) square(plot, x - 0.24, y, style);
-      if (name === "disk") for (const each of quorums()) estimate(plot, each.quorum, onDisk(each), null, style);
+      if (name === "disk") for (const [x, y] of known) circle(plot, x, y, 2.75, style, true);
       if (!measured) continue;
       for (const each of quorums()) estimate(plot, each.quorum, predicted(each), measured(each), styleOf(each));
     }
     if (labels.length > 1) labelAll(plot, labels);
   },
-  big: () => cell(picked().p50_ms?.value, ms),
+  big: () => cell((extras.disk.checked && onDisk(picked())?.p50_ms) || picked().p50_ms?.value, ms),
   text() {
     if (picked().isUnavailable) return UNAVAILABLE;
-    const { p99_ms, client_p50_ms, not_in_time, measured } = picked();
+    const { not_in_time } = picked();
     if (not_in_time.value > 0.5) return `${percent(not_in_time.value)} of writes would time out.`;
-    // The large figure is that of a `memory` write, and must not pass for what this cluster's clients get.
-    const disk = (extras.disk.checked || isDiskDefault()) && onDisk(picked());
-    const sentences = [
-      `is predicted at the leader${measured?.p50_ms ? `, and ${ms(measured.p50_ms.value)} was measured` : ""}.`,
-      extras.tails.checked && p99_ms && `p99: ${ms(p99_ms.value)}.`,
-      extras.client.checked && client_p50_ms && `At a nearby client: ${ms(client_p50_ms.value)}.`,
-      isDiskDefault() && "Writes here also wait for the disk by default.",
-      disk && `On disk, at a client: ${withBand(disk)}${disk.isEstimate ? ", only an estimate" : ""}.`,
-    ];
-    return sentences.filter(Boolean).join(" ");
+    if (extras.disk.checked && onDisk(picked())) return "was measured at the leader, with the fsync.";
+    if (extras.disk.checked) return "is predicted without the fsync, until Load or a client has sent disk writes.";
+    // The figure is that of a `memory` write, and must not pass for what this cluster's clients get.
+    const isDiskDefault = latest.prediction.predict.durability === "disk";
+    return `is predicted at the leader${isDiskDefault ? ", without the fsync that writes wait for by default" : ""}.`;
   },
   table() {
     const band = (found, of = "") => (found ? [withBand(found) + of, [found.value, found.low, found.high]] : "too few");
@@ -142,10 +134,10 @@ const showCosts = byQuorum("cost", {
       band(each.measured?.p99_ms, ` of ${each.measured?.writes}`),
       cell(each.ideal_p50_ms, ms),
       each.client_p50_ms ? band(each.client_p50_ms) : "–",
-      onDisk(each) ? band(onDisk(each), onDisk(each).isEstimate ? ", estimated" : "") : "–",
+      cell(onDisk(each)?.p50_ms, (p50) => `${ms(p50)} of ${onDisk(each).writes}`),
     ];
     const heads = ["Quorum", "p50 at the leader", "p95", "p99", "p50 measured", "p99 measured", "p50 ideal"];
-    return [[...heads, "p50 at a client", "p50 on disk, at a client"], () => available().map(row)];
+    return [[...heads, "p50 at a client", "p50 with the fsync"], () => available().map(row)];
   },
 });
 
@@ -197,15 +189,21 @@ const showFreshness = byQuorum("fresh", {
 });
 
 const showSafety = byQuorum("losses", {
-  range: () => [0, (numbers().at(-1) ?? 1) + 0.3],
+  // With room for the labels above the tallest stack.
+  range: () => [0, (numbers().at(-1) ?? 1) * 1.16],
   axis: { grid: { show: false }, incrs: [1, 2, 5, 10], space: 20, values: texts },
   data: () => [numbers(), quorums().map((each) => each.losses_survived ?? 0)],
   draw(plot) {
+    const stack = (left, height, style) => {
+      for (let node = 1; node <= height; node++) box(plot, [left, node - 0.92], [left + 0.32, node - 0.08], style);
+    };
+    const { left, top, width } = plot.bbox;
+    label(plot, "may be down", [left, top + px(8)], "client");
+    label(plot, "survived", [left + width, top + px(8)], "accent", "end");
     for (const each of available()) {
-      const style = each === picked() ? "accent" : "faint";
-      for (let node = 1; node <= each.losses_survived; node++) {
-        box(plot, [each.quorum - 0.26, node - 0.92], [each.quorum + 0.26, node - 0.08], style);
-      }
+      plot.ctx.globalAlpha = each === picked() ? 1 : 0.4;
+      stack(each.quorum - 0.35, mayBeDown(each), "client");
+      stack(each.quorum + 0.03, each.losses_survived, "accent");
     }
   },
   big: () => cell(picked().losses_survived),
@@ -213,16 +211,20 @@ const showSafety = byQuorum("losses", {
     if (picked().isUnavailable) return UNAVAILABLE;
     const { quorum, losses_survived } = picked();
     const promise = `${losses_survived === 1 ? "node" : "nodes"} in total may fail without losing an acknowledged write.`;
+    const spare = mayBeDown(picked());
+    const price = spare ? `Writes continue with ${counted(spare, "follower")} down.` : "One failure stops all writes.";
     // Counted as in the headline: a missing node may be one that had the write.
     const missing = followerNodes().filter(({ state }) => state !== "up").length;
-    if (!missing || latest.status.role !== "leader") return promise;
+    if (!missing || latest.status.role !== "leader") return `${promise} ${price}`;
     const left = losses_survived > missing ? `${losses_survived - missing} more` : "none";
     const leaves = quorum === latest.status.write_quorum ? "leaves" : "would leave";
     return `${promise} ${missing} ${missing === 1 ? "is" : "are"} already down or behind, which ${leaves} ${left}.`;
   },
   table() {
-    const row = (each) => [String(each.quorum), cell(each.losses_survived), cell(each.copies_at_answer)];
-    return [["Quorum", "Failures survived", "Copies at the response"], () => available().map(row)];
+    const figures = (each) => [each.losses_survived, each.copies_at_answer, mayBeDown(each)];
+    const row = (each) => [String(each.quorum), ...figures(each).map((figure) => cell(figure))];
+    const heads = ["Quorum", "Failures survived", "Copies at the response", "Followers that may be down"];
+    return [heads, () => available().map(row)];
   },
 });
 
@@ -270,7 +272,6 @@ function show() {
   say($("too-few"), isOutage || !predict ? reason : "");
   $("load-offer").hidden = isOutage;
   say($("caveat"), predict && shortage ? `These charts are out of date. ${reason}` : caveat);
-  $("disk-legend").hidden = !quorums().some(onDisk);
   showPicker();
   for (const showChart of [showCosts, showFreshness, showSafety]) showChart(predict, receivedAt);
   const { bands, held } = predict?.calibration?.coverage ?? {};

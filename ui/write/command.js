@@ -48,12 +48,23 @@ function showRequest() {
   say($("send"), { write: "Write", read: "Read", delete: "Delete" }[op]);
 }
 
+/**
+ * The fsyncs that a traced `disk` write has waited for, in their order.
+ * @type {(json: Record<string, any>) => Array<{node_id: string, ms: number}>}
+ */
+const syncsOf = ({ acknowledged_by = [], acks }) =>
+  acknowledged_by
+    .flatMap(({ node_id, synced_ms }) => (synced_ms === undefined ? [] : [{ node_id, ms: synced_ms }]))
+    .sort((a, b) => a.ms - b.ms)
+    .slice(0, acks);
+
 /** @type {(op: string, reply: import("../core/api.js").Reply) => string} */
 function describe(op, { status, json }) {
   if (status === 0 && op !== "read") return `${json.message} If a linearizable read shows the change, it is stored.`;
   if (status !== 200 || !json.node_id) return json.message;
   if (op === "read") return `${json.node_id} returned version ${count(json.version)} of this key.`;
-  const order = json.acks > 1 ? " They acknowledged in this order:" : "";
+  const verb = syncsOf(json).length ? "had it on disk" : "acknowledged";
+  const order = json.acks > 1 ? ` They ${verb} in this order:` : "";
   const after = json.latency_ms === undefined ? "." : ` after ${ms(json.latency_ms)}.${order}`;
   return `Version ${count(json.version)} is on the leader and on ${counted(json.acks, "follower")}${after}`;
 }
@@ -77,7 +88,8 @@ form.onsubmit = async (event) => {
   }
   say($("answer-sentence"), describe(op, reply), reply.json.version);
   const acknowledgement = (ack) => el("li", {}, nodeLabel(ack.node_id), say(el("span"), ` ${ms(ack.ms)}`, ack.ms));
-  $("acks").replaceChildren(...(reply.json.acknowledged_by ?? []).map(acknowledgement));
+  const syncs = syncsOf(reply.json);
+  $("acks").replaceChildren(...(syncs.length ? syncs : (reply.json.acknowledged_by ?? [])).map(acknowledgement));
   say($("answer"), reply.text).hidden = false;
 };
 

@@ -10,7 +10,7 @@ import { drawFrame, drawMarker, layOut, numberPositions } from "./scene.js";
 
 const PAUSE_MS = 2500;
 const RECENT_MAX = 200;
-/** A row is complete when the slowest follower has acknowledged, or WRITE_TIMEOUT is over. */
+/** A row is complete when the slowest follower has acknowledged and synced, or WRITE_TIMEOUT is over. */
 const ROW_WAIT_MS = 10_000;
 const FRAME_MS = 30;
 const waterfall = $("waterfall");
@@ -122,8 +122,9 @@ $("replay").onclick = () => {
 // Writes that timed out come first, then those that a follower never acknowledged, then the slowest.
 $("interesting").onclick = () => {
   const isLost = (each) => each.followers.some(({ ack_us }) => ack_us === null);
-  const rank = (each) => (each.answered_us === null ? 2 : isLost(each) ? 1 : 0);
-  const order = (a, b) => rank(b) - rank(a) || b.answered_us - a.answered_us;
+  const latency = (each) => (each.answered_us === null ? Infinity : responseAt(planOf(each), each.quorum));
+  const rank = (each) => (latency(each) === Infinity ? 2 : isLost(each) ? 1 : 0);
+  const order = (a, b) => rank(b) - rank(a) || latency(b) - latency(a);
   const [next] = recent.filter((each) => !shown.has(each)).sort(order);
   const reasons = ["the slowest not shown yet", "a follower never acknowledged it", "it timed out"];
   if (!next) return;

@@ -3,7 +3,7 @@
 import { $, fillTable, keepRows, say, set, svg } from "../core/dom.js";
 import { leaderNode, nodeMark, paint } from "../core/nodes.js";
 import { clamp, ms } from "../core/numbers.js";
-import { copiesAt, describe, responseAt, roundDown } from "./plan.js";
+import { describe, responseAt, roundDown, tallyAt } from "./plan.js";
 
 /** @typedef {import("./plan.js").Plan} Plan */
 
@@ -20,7 +20,7 @@ const part = (share) => `${100 * clamp(share || 0, 0, 1)}%`;
  * What stands still during a replay: the rows, the time axis and the table.
  * @type {(plan: Plan) => void}
  */
-export function layOut({ journeys, end }) {
+export function layOut({ journeys, syncs, end }) {
   const at = (instant) => part(instant / end);
   for (const rows of [lanes, bars]) {
     const template = rows.parentElement.nextElementSibling;
@@ -33,8 +33,8 @@ export function layOut({ journeys, end }) {
     set(rows.parentElement, { height: HEAD + ROW * journeys.length });
     keepRows(rows, journeys, ({ node_id }) => node_id, make, move);
   }
-  for (const [i, { node_id, sent_us, arrived, applied, ack_us, visible_us }] of journeys.entries()) {
-    const [, delay, out, apply, back, seen, never] = bars.children[i].children;
+  for (const [i, { node_id, sent_us, arrived, applied, ack_us, synced_us, visible_us }] of journeys.entries()) {
+    const [, delay, out, apply, back, fsync, seen, never] = bars.children[i].children;
     const [first, last] = visible_us ?? [];
     const span = (bar, start, stop) => set(bar, { x: at(start), width: stop ? at(stop - start) : 0 });
     say(lanes.children[i].querySelector("text"), node_id);
@@ -42,6 +42,7 @@ export function layOut({ journeys, end }) {
     span(out, sent_us, arrived);
     span(apply, arrived, applied);
     span(back, applied, applied && ack_us);
+    span(fsync, ack_us, synced_us > ack_us && synced_us);
     set(seen, { x1: at(first), x2: at(last) });
     set(never, { x: at(sent_us), class: applied === undefined ? "label bad" : "unseen" });
   }
@@ -52,16 +53,17 @@ export function layOut({ journeys, end }) {
     say(set(text, { x: at(time * 1000) }), time ? String(Number(time.toPrecision(3))) : "0 ms"),
   );
   const cell = (instant) => (Number.isFinite(instant) ? [ms(instant / 1000), instant] : "never");
-  const row = ({ node_id, delay_us, sent_us, visible_us, ack_us }) => [
+  const row = ({ node_id, delay_us, sent_us, visible_us, ack_us, synced_us }) => [
     node_id,
     cell(delay_us),
     cell(sent_us),
     visible_us ? [visible_us.map((each) => ms(each / 1000)).join(" – "), visible_us] : "never",
     cell(ack_us),
+    ...(syncs.length ? [cell(synced_us)] : []),
   ];
-  fillTable($("flight-table"), ["Follower", "Injected delay", "Sent", "Readable", "Acknowledged"], () =>
-    journeys.map(row),
-  );
+  const heads = ["Follower", "Injected delay", "Sent", "Readable", "Acknowledged"];
+  fillTable($("flight-table"), syncs.length ? [...heads, "On disk"] : heads, () => journeys.map(row));
+  $("fsync-legend").hidden = !syncs.length;
 }
 
 /**
@@ -118,7 +120,7 @@ export function drawFrame(plan, quorum, now) {
   const toLeader = now < 0 ? progress(-plan.lead, 0) : 1 - progress(response, response + plan.lead);
   const x = part(now / plan.end);
   show(stage.querySelector(".message"), now < 0 || now >= response, { cx: 30 * toLeader - 92 });
-  say(stage.querySelector(".tally"), now >= response ? "responded" : `${copiesAt(plan, now) - 1} of ${quorum}`);
+  say(stage.querySelector(".tally"), now >= response ? "responded" : `${tallyAt(plan, now)} of ${quorum}`);
   set(waterfall.querySelector(".playhead"), { x1: x, x2: x });
   set(waterfall.querySelector(".veil"), { x, width: part(1 - now / plan.end) });
   const [instant, what] = plan.steps.findLast(([each]) => each <= now) ?? [0, "the client sends the request"];

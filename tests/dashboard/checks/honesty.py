@@ -175,11 +175,11 @@ def axis_labels_are_whole_and_a_clients_figures_are_told_apart(page: Page, clust
             assert drawn(page, "cost")["clipped"] == [] and drawn(page, "cost")["squares"] == 5, drawn(page, "cost")
             assert ("were recorded at saturation" in page.text("#caveat")) == is_saturated
         sentence = page.text("#cost figcaption")
-        assert "10,000\xa0msis predicted at the leader" in sentence and "client: 10,500" in sentence, sentence
+        assert "10,000\xa0msis predicted at the leader" in sentence and sentence.count("ms") == 1, sentence
         for each in prediction["quorums"]:
             del each["client_p50_ms"]
         feed(page, "predict", prediction)
-        assert "client" not in page.text("#cost figcaption")
+        until(lambda: drawn(page, "cost")["squares"] == 0, what="a missing figure is drawn")
 
 
 @check("tradeoff", "quorum")
@@ -199,19 +199,16 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
     for each in prediction["quorums"]:
         each.update(p50_ms=band(each["quorum"]), p95_ms=band(90), p99_ms=band(400), client_p50_ms=band(5))
         each["measured"] = {"writes": 900, "p50_ms": band(6), "p99_ms": band(1000), "stale": []}
-    price = {"value": 15, "low": 10, "high": 20}
-    disk = [{"quorum": quorum, "p50_ms": 9, "client_p50_ms": price} for quorum in range(1, 6)]
+    disk = [{"quorum": quorum, "p50_ms": 19, "writes": 50} for quorum in range(1, 6)]
     with prepared(page, STAGE, RECORDER):
         feed(page, "status", page.get("/api/status"))
         feed(page, "predict", prediction)
         await_top("6 ms")
-        assert "disk" not in page.text("#cost figcaption") and not page.find("#disk-legend").is_displayed()
+        assert "fsync" not in page.text("#cost figcaption")
         feed(page, "predict", {**prediction, "disk": disk})
-        assert "disk" not in page.text("#cost figcaption")
+        assert "fsync" not in page.text("#cost figcaption")
         page.click("#extras [name=disk]")
-        for source, ending in (("estimated", ", only an estimate."), ("measured", ".")):
-            feed(page, "predict", {**prediction, "disk": [{**each, "source": source} for each in disk]})
-            assert f"On disk, at a client: 15.0\xa0ms (10.0–20.0){ending}" in page.text("#cost figcaption")
+        assert page.text("#cost figcaption").endswith("19.0\xa0mswas measured at the leader, with the fsync.")
         await_top("20 ms")
         for name in ("client", "ideal", "tails"):
             page.click(f"#extras [name={name}]")

@@ -91,6 +91,18 @@ def the_picked_quorum_changes_all_three_answers(page: Page, cluster: Cluster) ->
     assert len(answers) == 5, answers
 
 
+@check("tradeoff", "quorum", "raft")
+def the_safest_quorum_is_shown_to_tolerate_no_failure(page: Page, cluster: Cluster) -> None:
+    await_curves(page)
+    page.unfold()
+    wanted = [["2", "2"], ["3", "1"], ["4", "0"]] if cluster.is_raft else [[str(q), str(5 - q)] for q in range(1, 6)]
+    until(lambda: [[row[0], row[-1]] for row in page.values("#losses-table")] == wanted, what="the table differs")
+    for quorum, said in ((wanted[-1][0], "One failure stops all writes."), (wanted[-2][0], "with 1 follower down.")):
+        page.click(f"#pick input[value='{quorum}'] + span")
+        until(lambda said=said: page.text("#losses figcaption").endswith(said), what=f"it does not say {said!r}")
+    page.load()
+
+
 @check("tradeoff", "quorum")
 def arrow_keys_move_the_cursor_of_a_chart(page: Page, cluster: Cluster) -> None:
     page.unfold()
