@@ -3,9 +3,10 @@
 #   docker compose build leader
 #   docker compose up --wait
 #
-# A write is acknowledged once its quorum of followers has it on disk. To time the delays without the fsyncs:
+# A write is acknowledged once its quorum of followers has it on disk. To time the quorums with a script
+# of your own, choose delays that outweigh the fsync and the script:
 #
-#   DURABILITY=memory docker compose up --wait
+#   MAX_DELAY=100ms docker compose up --wait
 #
 # Each node has a volume: `restart`, and `down` and `up`, keep it, and `down --volumes` removes it. The
 # followers' volumes hold the data. The leader's holds only the cluster's identity, so that it does not serve
@@ -22,9 +23,7 @@ x-node: &node
   restart: unless-stopped
   # A node that stops gives its open requests SHUTDOWN_TIMEOUT, 5 s.
   stop_grace_period: 10s
-  # Whether the node works. Whether it can do its role, a leader without followers cannot, is not asked here: to make
-  # it anew would help nobody.
-  healthcheck:
+  healthcheck: &healthcheck
     test: [CMD, quorate, health, --timeout, 2s]
     interval: 5s
     timeout: 3s
@@ -63,6 +62,11 @@ services:
     networks: [quorate, default]
     # Names that are there when the leader asks for them save it a try.
     depends_on: [follower1, follower2, follower3, follower4, follower5]
+    # So `up --wait` succeeds only if the cluster accepts writes. Compose restarts no unhealthy container.
+    healthcheck:
+      <<: *healthcheck
+      test: [CMD, quorate, health, --ready, --timeout, 2s]
+      start_period: 60s
     environment:
       <<: *settings
       NODE_ID: leader

@@ -633,29 +633,25 @@ until_true 30 "all followers to be up" is_whole
 # status_of PATH [CURL_OPTION…]: the status of the leader's response.
 status_of() { curl --silent --max-time 10 --output /dev/null --write-out '%{http_code}' "${@:2}" "$(url leader)$1"; }
 
-# Any starting leader is `recovering`. One that names its file has heard the followers, and rejected them.
-waits_for_its_data() {
-  local health
-  health=$(curl --silent --max-time 5 "$(url leader)/health")
-  [[ $health == *'"status":"recovering"'* && $health == *leader.json* ]]
-}
+# Any starting leader fails its health check. One that names its file has heard the followers, and rejected them.
+waits_for_its_data() { [[ $(docker inspect --format '{{json .State.Health}}' "$(container leader)") == *leader.json* ]]; }
 
 run scripts/lib/compose.sh down || fail "the cluster did not go down"
 docker volume rm "$project"_follower{1..5} >/dev/null
 run scripts/lib/compose.sh up --no-build --detach || fail "the cluster did not come up with empty followers"
 until_true 60 "the leader to wait for its data" waits_for_its_data
-[ "$(status_of /ready)" = 503 ] || fail "a leader with empty followers is ready"
+if is_healthy leader; then fail "a leader with empty followers is healthy"; fi
 [ "$(status_of '/read?key=saved')" = 503 ] || fail "a leader with empty followers serves a read"
 [ "$(status_of /write --json '{"key":"saved","value":2}')" = 503 ] || fail "a leader with empty followers takes a write"
 ok "a leader whose followers have lost their volumes does not serve an empty store"
 
 run scripts/lib/compose.sh down --volumes || fail "the cluster did not go down"
-run scripts/lib/compose.sh up --no-build --detach || fail "no new cluster came up"
-until_true 60 "the leader of a new cluster to be ready" is_ready leader
+MAX_DELAY=2s run scripts/lib/compose.sh up --no-build --wait || fail "no new cluster came up"
+is_ready leader || fail "up --wait has not waited for the leader to be ready"
 until_true 30 "all followers to be up" is_whole
 [ "$(status_of '/read?key=saved')" = 404 ] || fail "down --volumes has kept a key"
 at leader put fresh 1 >/dev/null || fail "the new cluster takes no write"
-ok "down --volumes gives a fresh cluster"
+ok "down --volumes gives a fresh cluster, and MAX_DELAY=2s needs no other setting"
 
 # ---- the measurement --------------------------------------------------------------------------------------------------
 

@@ -531,11 +531,15 @@ fn every_node_shows_the_leader_s_log_in_quorum_mode() {
 fn health_checks_of_containers_are_commands() {
     for file in ["docker-compose.yml", "docker-compose.raft.yml"] {
         let text = std::fs::read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-        let (_, check) = text.split_once("test: [CMD, quorate, ").expect("there is a health check");
-        let (check, _) = check.split_once(']').unwrap();
-        let args: Vec<&str> = check.split(", ").map(|arg| arg.trim_matches('"')).collect();
-        let (code, _, stderr) = run(&args, &[("QUORATE_URL", &dead_url())]);
-        assert_eq!(code, 7, "{file}: {args:?}: {stderr}");
+        let checks = Vec::from_iter(text.split("test: [CMD, quorate, ").skip(1));
+        assert!(!checks.is_empty(), "{file} has no health check");
+
+        for check in checks {
+            let (check, _) = check.split_once(']').unwrap();
+            let args: Vec<&str> = check.split(", ").map(|arg| arg.trim_matches('"')).collect();
+            let (code, _, stderr) = run(&args, &[("QUORATE_URL", &dead_url())]);
+            assert_eq!(code, 7, "{file}: {args:?}: {stderr}");
+        }
     }
 }
 
