@@ -55,7 +55,6 @@ def test_a_watch_notices_another_history_behind_a_proxy_that_drops_headers(conne
 
         proxy.rewrite = lambda path: leader.url + path
         with connect([proxy.url]).watch(prefix=key) as watch:
-            assert watch.poll(0) == []
             # So that the other history has reached its position.
             for value in range(20):
                 connect([old.url]).put(key + "old", value)

@@ -175,7 +175,7 @@ fn check_watches(cluster: &Cluster, writer: usize) {
         let wanted = wanted.map(|(key, nth)| Event { id: None, ..put_event(key, key, versions[nth]) });
         assert_eq!(there[..3], wanted);
         assert_eq!((&*there[3].name, there[3].id), ("synced", Some(deleted)));
-        assert_eq!(there[3].data, json!({"version": deleted}));
+        assert_eq!(there[3].data, json!({"version": deleted, "history_id": node.health()["history_id"]}));
         streams.push((all, Events::open(node, "key=app", None)));
     }
     let text = "line\nbreak";

@@ -92,8 +92,7 @@ pub struct Changes {
     listed_at: u64,
     /// A node has accepted `position`, so it is not that of a listing whose writes have vanished since.
     is_accepted: bool,
-    /// The history that `position` belongs to. A node with another one responds with 410. A listing has it only
-    /// in a header, so behind a proxy that drops that, the next poll tells it.
+    /// The history that `position` belongs to. A node with another one responds with 410.
     history_id: Option<String>,
     /// The round in flight, and the runtime that drives it. It outlives a caller that gives up, which would
     /// otherwise never get past a silent node. The mutex only makes it `Sync`.
@@ -129,14 +128,19 @@ impl Changes {
 
     /// Whether it has delivered every change up to this version of this history.
     pub(crate) fn has_reached(&self, version: u64, history_id: Option<&str>) -> bool {
-        self.position >= Some(version) && self.history_id.as_deref() == history_id
+        self.position >= Some(version) && !self.is_foreign(history_id)
+    }
+
+    /// Whether it is known to be another history than that of the position.
+    fn is_foreign(&self, history_id: Option<&str>) -> bool {
+        self.history_id.as_deref().zip(history_id).is_some_and(|(own, other)| own != other)
     }
 
     /// Gives up the round in flight, which loses no change. If the cluster has another history, the next round
     /// is a listing, because a node that was left behind would go on responding to polls of the old one.
     pub(crate) fn interrupt(&mut self, history_id: Option<&str>) {
         self.round = None;
-        if self.history_id.as_deref() != history_id {
+        if self.is_foreign(history_id) {
             self.position = None;
             self.start = Start::Listing(0);
         }
@@ -196,7 +200,7 @@ impl Changes {
         self.round = None;
         let Page { mut changes, version, history_id, is_listing } = page?;
         if is_listing {
-            if self.history_id.as_ref().zip(history_id.as_ref()).is_some_and(|(old, new)| old != new) {
+            if self.is_foreign(history_id.as_deref()) {
                 self.nodes.notify("the cluster has lost data or was restored: the watch goes on with the keys that it has now");
             }
             changes = self.differences(changes, version)?;

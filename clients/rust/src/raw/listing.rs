@@ -19,15 +19,21 @@ pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryPara
 
     let mut listing = InitialListing::default();
     while let Ok(Some(chunk)) = transport.step(transport.chunk(&mut stream)).await {
-        if let Some(version) = listing.take(&chunk)? {
-            let history_id = stream.headers().get("quorate-history-id").and_then(|id| id.to_str().ok());
-            let synced = format!(r#"{{"event":"synced","version":{version}}}"#);
+        if let Some(Synced { version, history_id }) = listing.take(&chunk)? {
+            let events = format!(r#"[{{"event":"synced","version":{version}}}]"#);
             let body =
-                format!(r#"{{"events":[{synced}],"version":{version},"history_id":{}}}"#, json!(history_id));
+                format!(r#"{{"events":{events},"version":{version},"history_id":{}}}"#, json!(history_id));
             return Ok(Response { body: body.into(), listed: listing.puts, ..Response::begun(&stream) });
         }
     }
     Err(Error::new(Cause::Unavailable, format!("{url}: the listing ended before it was complete")))
+}
+
+/// The data of the event that ends a listing.
+#[derive(Deserialize)]
+struct Synced {
+    version: u64,
+    history_id: Option<String>,
 }
 
 /// Collects server-sent events until `synced`.
@@ -42,8 +48,8 @@ struct InitialListing {
 }
 
 impl InitialListing {
-    /// Returns the version of the listing once that is complete.
-    fn take(&mut self, chunk: &[u8]) -> Result<Option<u64>> {
+    /// Returns `None` while the listing is incomplete.
+    fn take(&mut self, chunk: &[u8]) -> Result<Option<Synced>> {
         let mut start = 0;
         for end in memchr::memchr_iter(b'\n', chunk) {
             let part = &chunk[start..=end];
@@ -56,24 +62,18 @@ impl InitialListing {
             } else if let Some(data) = line.strip_prefix(b"data: ") {
                 self.data.extend_from_slice(data);
             } else if line == b"\n"
-                && let Some(version) = self.end_event()?
+                && let Some(synced) = self.end_event()?
             {
-                return Ok(Some(version));
+                return Ok(Some(synced));
             }
         }
         self.line.extend_from_slice(&chunk[start..]);
         Ok(None)
     }
 
-    /// Returns the version of `synced`.
-    fn end_event(&mut self) -> Result<Option<u64>> {
-        #[derive(Deserialize)]
-        struct SyncedFields {
-            version: u64,
-        }
+    fn end_event(&mut self) -> Result<Option<Synced>> {
         if self.name == b"synced" {
-            let SyncedFields { version } = serde_json::from_slice(&self.data).map_err(Change::unreadable)?;
-            return Ok(Some(version));
+            return serde_json::from_slice(&self.data).map(Some).map_err(Change::unreadable);
         }
 
         // Spliced as text, so that the value stays as it was written.
@@ -100,9 +100,9 @@ mod tests {
         let expected = "{\"event\":\"put\",\"key\":\"ü\",\"value\":[1.0,\n2],\"version\":3}";
         for size in 1..=stream.len() {
             let mut listing = InitialListing::default();
-            let version = stream.as_bytes().chunks(size).find_map(|chunk| listing.take(chunk).unwrap());
+            let synced = stream.as_bytes().chunks(size).find_map(|chunk| listing.take(chunk).unwrap());
             let puts = Vec::from_iter(listing.puts.iter().map(|put| put.json.as_str()));
-            assert_eq!((version, puts), (Some(7), vec![expected]), "chunks of {size}");
+            assert_eq!((synced.unwrap().version, puts), (7, vec![expected]), "chunks of {size}");
         }
     }
 }

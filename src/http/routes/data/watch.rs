@@ -110,6 +110,15 @@ struct EventData<'a> {
     reason: Option<&'static str>,
 }
 
+/// The `data` of the event that ends a listing.
+#[derive(Serialize)]
+struct SyncedData<'a> {
+    version: u64,
+    /// The response's header has it too, but a browser cannot read that, and a proxy may drop it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_id: Option<&'a str>,
+}
+
 impl WatchEvent<'_> {
     fn new(entry: &Entry, group: Option<Group>, bytes_as: BytesAs) -> WatchEvent<'_> {
         let Shown { value, value_base64, binary } = bytes_as.show(entry.change.value());
@@ -165,7 +174,7 @@ impl WatchEvent<'_> {
         ("prefix" = Option<String>, Query, description = "Changes of all keys that begin with this; without either, of all keys"),
         ("from" = Option<u64>, Query, description = "Changes above this version; from now on if it is not given"),
         ("initial" = Option<bool>, Query, description =
-            "`true`: first what is there, as `put` in key order, then `synced` with its version, then every change after it"),
+            "`true`: first what is there, as `put` in key order, then `synced` with its `version` and `history_id`, then every change after it"),
         ("wait" = Option<String>, Query, description =
             "One response instead of a stream: as soon as there is a change, or after this time, such as 30s (at most 10m)"),
         ("last-event-id" = Option<u64>, Header, description = "The position that a browser sends when it reconnects; it overrides `from`"),
@@ -439,10 +448,10 @@ async fn initial_events(
         }
         if is_last {
             Work::Bulk.follow(Work::Slotted);
-            let at = listing.at();
-            text.extend_from_slice(
-                format!("id: {at}\nevent: synced\ndata: {{\"version\":{at}}}\n\n").as_bytes(),
-            );
+            let version = listing.at();
+            text.extend_from_slice(format!("id: {version}\nevent: synced\ndata: ").as_bytes());
+            write_json(&mut text, &SyncedData { version, history_id: watch.history_id.as_deref() });
+            text.extend_from_slice(b"\n\n");
         }
         if !text.is_empty() {
             return Ok((text.into(), is_last));

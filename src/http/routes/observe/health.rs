@@ -480,7 +480,8 @@ pub(crate) fn condition_name(condition: Condition) -> &'static str {
     }
 }
 
-/// The state of this node. Always 200 while the process works: whether it serves is for `/ready` to say.
+/// The state of this node. It is 200 while the process works, unless a token is wrong: whether it serves is for
+/// `/ready` to say.
 ///
 /// `cluster_id` and `history_id` appear once the node knows them. Both are new after a total data loss or a restore. A forced
 /// recovery renews `history_id`, and in raft mode `cluster_id` too.

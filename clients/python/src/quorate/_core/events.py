@@ -48,5 +48,4 @@ def parse_listing(reply: Reply) -> dict[str, Any] | None:
 
     *puts, synced = _DATA.findall(b"\n" + reply.content)
     events = _parse_puts((b"[%b]" % b",".join(puts)).replace(b"\ndata:", b"\n"))
-    history_id = reply.headers.get(b"quorate-history-id", b"").decode("latin-1").strip() or None
-    return {"events": events, "version": parse_json(synced)["version"], "history_id": history_id}
+    return {**parse_json(synced), "events": events}

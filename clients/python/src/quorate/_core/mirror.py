@@ -142,12 +142,9 @@ class LocalCopy:
         version, history_id = present["version"], present.get("history_id")
 
         # A node that was left behind would go on responding to polls of the old history.
-        must_list = cursor.must_list or cursor.is_foreign(history_id)
-        if must_list:
+        if cursor.must_list or cursor.is_foreign(history_id):
             self._apply((yield from cursor.list(deadline)))
-
-        # A new listing is as good as a poll, unless a proxy has dropped the header with its history.
-        if not must_list or cursor.history_id is None:
+        else:
             self._apply((yield from cursor.next(now())))
 
         # A poll does not return for a change of other keys, so each waits only for a moment.
