@@ -9,13 +9,12 @@ use std::{io, thread};
 use quorate::bench::load::{
     KEY_PREFIX, Load, LoadOptions, LoadPhase, LoadResponse, LoadWatch, RequestTemplate, RunLength, Workload,
 };
-use quorate::bench::report::table::markdown;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, number_after};
 use crate::peers::{self, Cluster, Peer, Programs};
-use crate::report::with_spread;
+use crate::report::{grouped, with_spread};
 use crate::requests::{TIME_LIMIT, judge};
 use crate::rows::{Operation, Work};
 use crate::{Clients, clients, watches};
@@ -71,7 +70,7 @@ pub(super) fn table(programs: &Programs, peers: &[Peer], repetitions: usize) -> 
             rows.push([title.to_owned(), peer.to_string()].into_iter().chain(figures).collect());
         }
     }
-    Ok(markdown(&rows))
+    Ok(grouped(rows))
 }
 
 fn over_http(peer: Peer) -> Peer {

@@ -1,6 +1,7 @@
 //! Every figure of docs/bench.md, from one run.
 //!
-//! Each section is saved as soon as it is measured, and one that failed says so in place of its table. The figures of `--against` are only printed.
+//! Each section is saved as soon as it is measured, and one that failed says so in place of its table.
+//! Ranges and the figures of `--against` are only printed.
 
 use std::fs;
 use std::path::Path;
@@ -60,24 +61,16 @@ pub(super) fn measure(args: &Args, programs: &Programs) -> Result<(), String> {
     }
     args.markdown.as_deref().map(read).transpose()?;
 
+    println!("{}", report::LEGEND);
     let mut failed = Vec::new();
     for (name, section) in sections {
         let text = crate::measure_section(args, name, section, &mut failed);
-        crate::save(args, name, &unpadded(&text))?;
+        crate::save(args, name, &report::for_page(&text))?;
         if let Some(other) = crate::other_build(args).filter(|_| !NOT_REPEATED.contains(&name)) {
             crate::measure_section(&other, name, section, &mut failed);
         }
     }
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
-}
-
-/// Markdown without the padding that aligns its tables in a terminal.
-fn unpadded(text: &str) -> String {
-    let line = |line: &str| match line.starts_with("|-") {
-        true => line.replace('-', "").replace("|:", "|---:").replace("||", "|---|").replace("||", "|---|"),
-        false => line.split_whitespace().collect::<Vec<_>>().join(" "),
-    };
-    text.lines().map(|text| line(text) + "\n").collect()
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -87,15 +80,25 @@ fn read(path: &Path) -> Result<String, String> {
 fn setup(args: &Args, programs: &Programs) -> Result<String, String> {
     let Args { commit, repetitions, seconds, warm_up, .. } = args;
     let version = programs.version(Peer::Quorate).ok_or("quorate reports no version")?;
+    let compiler = rust_version(&programs.quorate).unwrap_or_else(|| "of an unknown version".to_owned());
     let settings: String = args.settings.iter().map(|(name, value)| format!(", `{name}={value}`")).collect();
     let age = thousands(args.age as f64);
     let unoptimised = if cfg!(debug_assertions) { " **The load generator is a debug build.**" } else { "" };
     let file_system = file_system(&programs.data).unwrap_or_else(|| "an unknown file system".to_owned());
     Ok(format!(
-        "quorate {version}, commit {commit}{settings}; {}; data on {file_system}.\n\
-         Median (min–max) of {repetitions} runs; a load runs for {seconds} s after {age} writes and a warm-up of {warm_up} s.{unoptimised}\n",
+        "quorate {version}, commit {commit}, built with Rust {compiler}{settings}; {}; data on {file_system}.\n\
+         Median of {repetitions} runs; a load runs for {seconds} s after {age} writes and a warm-up of {warm_up} s.{unoptimised}\n",
         crate::describe_machine(programs, &args.peers)
     ))
+}
+
+/// The version of Rust that built a binary, which need not be the one that built this kit. rustc notes it in
+/// a section that stripping keeps.
+fn rust_version(binary: &Path) -> Option<String> {
+    let output = Command::new("readelf").arg("--string-dump=.comment").arg(binary).output().ok()?;
+    let comments = String::from_utf8(output.stdout).ok()?;
+    let (_, version) = comments.split_once("rustc version ")?;
+    version.split_whitespace().next().map(str::to_owned)
 }
 
 /// The type of the directory's file system. With a journal, an fsync costs ext4 much more.
@@ -233,12 +236,17 @@ fn footprint_titles(keys: u64) -> [String; 3] {
 
 #[cfg(test)]
 mod tests {
+    use quorate::bench::machine::MachineInfo;
+
     use super::*;
 
     #[test]
-    fn a_table_keeps_its_cells_and_alignment_without_padding() {
-        let table = "| a    | b  |     n |\n|------|----|------:|\n| long | 1  | 1 (2) |\n\nText.\n";
-        assert_eq!(unpadded(table), "| a | b | n |\n|---|---|---:|\n| long | 1 | 1 (2) |\n\nText.\n");
+    fn a_binary_tells_which_rust_built_it() {
+        let compiler = MachineInfo::look().compiler.unwrap();
+        let this_program = std::env::current_exe().unwrap();
+
+        assert_eq!(rust_version(&this_program).as_deref(), compiler.split(' ').nth(1));
+        assert_eq!(rust_version(Path::new("/dev/null")), None);
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! From lines to tables: medians over the repetitions, as Markdown that also reads well in a terminal.
 //!
 //! Owns what a measurement holds, and the choice of the lines that count. Pure.
+//!
+//! A range follows its figure in square brackets, which nothing else in a table has. The kit prints it, and
+//! [`for_page`] leaves it out.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -13,6 +16,10 @@ use crate::rows::{Figures, Row};
 
 /// With more than this the measurement was disturbed: it is repeated, and left out where others of its kind were not.
 pub(super) const FOREIGN_CORES_MAX: f64 = 0.25;
+
+/// What the marks in the printed tables mean.
+pub(super) const LEGEND: &str = "Figures are medians, with [min–max]. † marks no clear difference: the range of \
+    the ratio includes 1. * marks runs that other programs have disturbed.";
 
 /// One measurement.
 #[derive(Clone, Debug)]
@@ -33,11 +40,11 @@ pub(super) fn of_one<'a>(lines: &'a [Line], title: &str, peer: Peer) -> Vec<&'a 
     if quiet.is_empty() { disturbed } else { quiet }
 }
 
-/// `median (min–max)` of some values: one number if they agree, and a dash without any.
+/// `median [min–max]` of some values: one number if they agree, and a dash without any.
 pub(super) fn with_spread(values: impl Iterator<Item = f64>) -> String {
     match spread(values) {
         Some([median, min, max]) if number(min) == number(max) => number(median),
-        Some([median, min, max]) => format!("{} ({}–{})", number(median), number(min), number(max)),
+        Some([median, min, max]) => format!("{} [{}–{}]", number(median), number(min), number(max)),
         None => "–".to_owned(),
     }
 }
@@ -55,13 +62,10 @@ pub(super) fn by_system(figures: &[&str], systems: &[(impl Display, Vec<String>)
 }
 
 /// The table of a comparison: each figure with its spread, and our throughput divided by the peer's. With the
-/// lines of the `pgo` build, that ratio gets a second column.
+/// lines of the `pgo` build, its ratio gets a column.
 pub(super) fn summary(rows: &[Row], lines: &[Line], pgo: Option<&[Line]>) -> String {
-    let mut builds = vec![("÷ the peer's", lines)];
-    builds.extend(pgo.map(|pgo| ("PGO ÷ the peer's", pgo)));
-
     let mut head = vec!["work", "system", "operations/s"];
-    head.extend(builds.iter().map(|(title, _)| title));
+    head.extend(pgo.map(|_| "PGO"));
     head.extend(["p50 µs", "p99 µs", "CPU µs"]);
     let mut table = vec![Vec::from_iter(head.into_iter().map(str::to_owned))];
 
@@ -77,18 +81,33 @@ pub(super) fn summary(rows: &[Row], lines: &[Line], pgo: Option<&[Line]>) -> Str
             let pairs = Pairs::of(row.title, (build, peer), (lines, *other));
             Some(pairs.ratio(|f| f.per_second)? + pairs.mark)
         };
-        let mut cells = vec![row.title.to_owned(), marked(peer, &runs), cell(|f| f.per_second)];
-        cells.extend(builds.iter().map(|(_, build)| speed(build).unwrap_or_default()));
+        let rate = match speed(lines) {
+            Some(ratio) => format!("{} ({ratio})", cell(|f| f.per_second)),
+            None => cell(|f| f.per_second),
+        };
+
+        let mut cells = vec![row.title.to_owned(), marked(peer, &runs), rate];
+        cells.extend(pgo.map(|pgo| speed(pgo).unwrap_or_default()));
         cells.extend([cell(|f| f.p50_us), cell(|f| f.p99_us), cell(|f| f.nodes_cpu_us)]);
         table.push(cells);
     }
 
     let errors: u64 = lines.iter().map(|line| line.figures.errors).sum();
-    let mut text = markdown(&table);
+    let mut text = grouped(table);
     if errors > 0 {
         let _ = writeln!(text, "\nFailed requests: {errors}.");
     }
     text
+}
+
+/// A table in which only the first of the consecutive rows with one title shows it.
+pub(super) fn grouped(mut table: Vec<Vec<String>>) -> String {
+    for group in table.chunk_by_mut(|one, next| one[0] == next[0]) {
+        for row in &mut group[1..] {
+            row[0].clear();
+        }
+    }
+    markdown(&table)
 }
 
 /// A table of our figures divided by theirs. Each ratio is of two runs of the same repetition, which met the machine at the same speed.
@@ -129,8 +148,8 @@ impl<'a> Pairs<'a> {
     /// Our figure divided by theirs, with its spread. `None` without any pair.
     pub(super) fn ratio(&self, get: fn(&Figures) -> f64) -> Option<String> {
         let [median, min, max] = spread(self.runs.iter().map(|[ours, theirs]| get(ours) / get(theirs)))?;
-        let verdict = if (min..=max).contains(&1.0) { ", no clear difference" } else { "" };
-        Some(format!("{median:.2} ({min:.2}–{max:.2}){verdict}"))
+        let verdict = if (min..=max).contains(&1.0) { "†" } else { "" };
+        Some(format!("{median:.2}×{verdict} [{min:.2}–{max:.2}]"))
     }
 }
 
@@ -149,6 +168,29 @@ fn by_repetition<'a>(lines: &'a [Line], title: &str, peer: Peer) -> BTreeMap<usi
 fn marked(peer: Peer, runs: &[&Figures]) -> String {
     let is_disturbed = runs.iter().any(|run| run.foreign_cores > FOREIGN_CORES_MAX);
     format!("{peer}{}", if is_disturbed { "*" } else { "" })
+}
+
+/// A report as docs/bench.md has it: its tables lose their ranges, and the padding that aligns them in a
+/// terminal.
+pub(super) fn for_page(report: &str) -> String {
+    let mut page = String::new();
+    for line in report.lines() {
+        if line.starts_with("|-") {
+            let rule = |column: &str| if column.ends_with(':') { "|---:" } else { "|---" };
+            page.extend(line.trim_matches('|').split('|').map(rule));
+            page.push('|');
+        } else if line.starts_with('|') {
+            page += &Vec::from_iter(without_ranges(line).split_whitespace()).join(" ");
+        } else {
+            page += line;
+        }
+        page.push('\n');
+    }
+    page
+}
+
+fn without_ranges(row: &str) -> String {
+    row.split(" [").map(|part| part.split_once(']').map_or(part, |(_range, rest)| rest)).collect()
 }
 
 /// Puts the report into a page, between the marks that name it. A page without these marks gets them at its end.
@@ -178,7 +220,7 @@ mod tests {
         lines.push(line(Peer::Valkey, 200_000.0, 1.0));
 
         let text = summary(QUORUM, &lines, None);
-        assert!(text.contains("| quorate | 200,000 (100,000–300,000) |"), "{text}");
+        assert!(text.contains("| quorate | 200,000 [100,000–300,000] "), "{text}");
         assert!(text.contains("| valkey* |"), "{text}");
         assert!(text.ends_with("|\n"), "{text}");
     }
@@ -193,8 +235,8 @@ mod tests {
         let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
         let table = |rates| ratios(QUORUM, &ours, &runs(Peer::Valkey, rates));
         // The ranges of the rates overlap, but every pair has the same winner.
-        assert!(table([100.0, 200.0, 300.0]).contains(" 1.20 (1.10–1.30) |"));
-        assert!(table([220.0, 200.0, 300.0]).contains(" 1.20 (0.50–1.30), no clear difference |"));
+        assert!(table([100.0, 200.0, 300.0]).contains(" 1.20× [1.10–1.30] |"));
+        assert!(table([220.0, 200.0, 300.0]).contains(" 1.20×† [0.50–1.30] |"));
         assert_eq!(ratios(QUORUM, &ours, &[]), "");
     }
 
@@ -209,10 +251,32 @@ mod tests {
         };
 
         let table = summary(QUORUM, &lines, Some(&pgo));
+        assert_eq!(column(&table, 1), ["work", "64 writers", ""]);
         assert_eq!(column(&table, 2), ["system", "quorate", "valkey"]);
-        assert_eq!(column(&table, 4), ["÷ the peer's", "1.20 (1.10–1.30)", ""]);
-        assert_eq!(column(&table, 5), ["PGO ÷ the peer's", "2.00 (1.50–2.50)", ""]);
-        assert_eq!(column(&summary(QUORUM, &lines, None), 5)[0], "p50 µs");
+        assert_eq!(column(&table, 3), ["operations/s", "240 [110–390] (1.20× [1.10–1.30])", "200 [100–300]"]);
+        assert_eq!(column(&table, 4), ["PGO", "2.00× [1.50–2.50]", ""]);
+        assert_eq!(column(&summary(QUORUM, &lines, None), 4)[0], "p50 µs");
+    }
+
+    #[test]
+    fn a_cell_of_the_page_has_one_figure_and_its_ratio_with_its_marks() {
+        let ours = runs(Peer::Quorate, [110.0, 240.0, 390.0]);
+        let lines = [ours, runs(Peer::Valkey, [220.0, 200.0, 300.0])].concat();
+        let disturbed = [line(Peer::Quorate, 400.0, 1.0)];
+
+        assert_eq!(
+            for_page(&summary(QUORUM, &lines, Some(&disturbed))),
+            "| work | system | operations/s | PGO | p50 µs | p99 µs | CPU µs |\n\
+             |---|---|---:|---:|---:|---:|---:|\n\
+             | 64 writers | quorate | 240 (1.20×†) | 2.00×* | 0.00 | 0.00 | 0.00 |\n\
+             | | valkey | 220 | | 0.00 | 0.00 | 0.00 |\n"
+        );
+    }
+
+    #[test]
+    fn the_page_keeps_brackets_outside_tables() {
+        let report = "| a    | +5 % [-1 to +9] |\n\nSee [this](#that).\n";
+        assert_eq!(for_page(report), "| a | +5 % |\n\nSee [this](#that).\n");
     }
 
     #[test]

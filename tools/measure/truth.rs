@@ -82,9 +82,10 @@ pub(super) fn summary(programs: &Programs, repetitions: usize) -> Result<String,
     Ok(format!("{checks}\n{}", client_table(programs, repetitions)?))
 }
 
-/// A table of `client_p50_ms` and of what clients measure, with the default delays: the medians of the repetitions.
+/// A table of `client_p50_ms`, and its error against what clients measure, with the default delays: the
+/// medians of the repetitions.
 fn client_table(programs: &Programs, repetitions: usize) -> Result<String, String> {
-    let head = CLIENT_QUORUMS.map(|quorum| format!("quorum {quorum}: `client_p50_ms` / measured"));
+    let head = CLIENT_QUORUMS.map(|quorum| format!("quorum {quorum}"));
     let mut rows = vec![[&["closed-loop clients".to_owned()], &head[..]].concat()];
     for clients in CLIENTS {
         // Fewer rows than one client's load has, so that none of the turns at other quorums is left.
@@ -93,7 +94,7 @@ fn client_table(programs: &Programs, repetitions: usize) -> Result<String, Strin
         let cell = |nth: usize| {
             let median = |which: usize| Some(spread(checks.iter().map(|check| check[nth][which]))?[0]);
             let (predicted, real) = median(0).zip(median(1))?;
-            Some(format!("{predicted:.2} / {real:.2} ({:+.0} %)", 100.0 * (predicted / real - 1.0)))
+            Some(format!("{predicted:.2} ({:+.0} %)", error_percent(predicted, real)))
         };
         let cells = (0..CLIENT_QUORUMS.len()).map(|nth| cell(nth).unwrap_or_default());
         rows.push(std::iter::once(clients.to_string()).chain(cells).collect());
@@ -133,7 +134,7 @@ pub(super) fn disk_summary(programs: &Programs, repetitions: usize) -> Result<St
 }
 
 fn summarise_disks(checks: &[DiskCheck]) -> String {
-    let head = ["clients", "estimates", "error: median (min to max)", "within 15 %", "in the band"];
+    let head = ["clients", "estimates", "median error", "within 15 %", "in the band"];
     let row = |clients: Option<usize>| {
         let own =
             || checks.iter().filter(move |check| clients.is_none_or(|clients| clients == check.clients));
@@ -143,7 +144,7 @@ fn summarise_disks(checks: &[DiskCheck]) -> String {
         }
         let errors = own().filter_map(|check| Some(error_percent(disk_p50_ms(&check.entry)?, check.real_ms)));
         let error =
-            spread(errors).map(|[median, min, max]| format!("{median:+.0} % ({min:+.0} to {max:+.0})"));
+            spread(errors).map(|[median, min, max]| format!("{median:+.0} % [{min:+.0} to {max:+.0}]"));
         vec![
             clients.map_or("all".to_owned(), |clients| clients.to_string()),
             tally.checks.to_string(),
@@ -335,9 +336,9 @@ mod tests {
             .map(|(clients, real_ms)| DiskCheck { clients, entry: entry.clone(), real_ms });
         let summary = summarise_disks(&checks).replace(' ', "");
         let expected = [
-            "|1|3|+0%(-20to+100)|33%|67%|",
-            "|16|2|+0%(+0to+0)|100%|100%|",
-            "|all|5|+0%(-20to+100)|60%|80%|",
+            "|1|3|+0%[-20to+100]|33%|67%|",
+            "|16|2|+0%[+0to+0]|100%|100%|",
+            "|all|5|+0%[-20to+100]|60%|80%|",
         ];
         assert_eq!(Vec::from_iter(summary.lines().skip(2)), expected);
     }

@@ -54,7 +54,7 @@ impl Target<'_> {
     }
 }
 
-/// Measures every row, and returns the table.
+/// Measures every row, and returns the tables.
 pub(super) fn section(args: &Args, rows: &[Row<Case>]) -> Result<String, String> {
     let args = &Args { repetitions: args.repetitions.min(RUNS_MAX), ..args.clone() };
     let mut clusters = Clusters::default();
@@ -64,12 +64,12 @@ pub(super) fn section(args: &Args, rows: &[Row<Case>]) -> Result<String, String>
     let (other, lines): (Vec<Line>, Vec<Line>) =
         lines.into_iter().partition(|line| line.commit == OTHER_BUILD);
     if !other.is_empty() {
-        println!("\nThe {OTHER_BUILD}:\n\n{}", table(rows, &other, &lines));
+        println!("\nThe {OTHER_BUILD}:\n\n{}", tables(rows, &other, &lines));
     }
 
     report::unless_failed(
         failed,
-        format!("{}\nMedian (min–max) of {} runs.\n", table(rows, &lines, &lines), args.repetitions),
+        format!("{}\nMedian of {} runs.\n", tables(rows, &lines, &lines), args.repetitions),
     )
 }
 
@@ -193,18 +193,25 @@ fn run_python(suite: &str, call: impl Serialize, target: &Target) -> Result<f64,
     printed.trim().parse().map_err(|_| format!("Python printed {printed:?} instead of a rate"))
 }
 
+/// A table for each pair of systems.
+fn tables(rows: &[Row<Case>], ours: &[Line], theirs: &[Line]) -> String {
+    let comparisons = rows.chunk_by(|one, next| one.peers == next.peers);
+    Vec::from_iter(comparisons.map(|rows| table(rows, ours, theirs))).join("\n")
+}
+
 /// A line for each work, with a cell for each interface: its time, and its speed divided by the peer's.
 fn table(rows: &[Row<Case>], ours: &[Line], theirs: &[Line]) -> String {
     let cell = |row: &Row<Case>| {
         let (own, peer) = (row.peers[0], row.peers[1]);
         let pairs = report::Pairs::of(row.title, (ours, own), (theirs, peer));
         let speed = pairs.ratio(|figures| figures.per_second)?;
-        Some(format!("{}: {speed}{}", time_per_call(&report::of_one(ours, row.title, own)), pairs.mark))
+        Some(format!("{} ({speed}{})", time_per_call(&report::of_one(ours, row.title, own)), pairs.mark))
     };
 
     let mut interfaces = vec!["Python", "asyncio", "Rust", "command"];
     interfaces.retain(|interface| rows.iter().any(|row| row.work.interface() == *interface));
-    let mut table = vec![["work", "the peer's"].iter().chain(&interfaces).map(ToString::to_string).collect()];
+    let titles = [rows[0].peers[0].to_string(), rows[0].peers[1].to_string()];
+    let mut table = vec![titles.into_iter().chain(interfaces.iter().map(ToString::to_string)).collect()];
     for calls in rows.chunk_by(|one, other| one.work.work == other.work.work) {
         let mut cells = vec![calls[0].work.work.to_owned(), calls[0].work.counterpart.to_owned()];
         cells.extend(interfaces.iter().map(|interface| {
@@ -222,5 +229,30 @@ fn time_per_call(runs: &[&Figures]) -> String {
         Some([us, ..]) if us < 1000.0 => format!("{} µs", number(us)),
         Some([us, ..]) => format!("{} ms", number(us / 1000.0)),
         None => "–".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_with_one_name_are_compared_with_their_own_peers() {
+        let rates =
+            [(Peer::Quorate, 500.0), (Peer::Valkey, 1000.0), (Peer::Raft, 250.0), (Peer::EtcdGrpc, 50.0)];
+        let lines = rates.map(|(peer, per_second)| Line {
+            row: "`get`, command",
+            peer,
+            repetition: 1,
+            commit: "abc".to_owned(),
+            figures: Figures { per_second, ..Figures::default() },
+        });
+
+        let page = report::for_page(&tables(&rows::all(), &lines, &lines));
+        let (valkey, etcd) = page.split_once("\n\n").unwrap();
+        assert!(valkey.starts_with("| quorate | valkey | Python | Rust | command |\n"), "{page}");
+        assert!(valkey.contains("| `get` | `GET` | | | 2.00 ms (0.50×) |\n"), "{page}");
+        assert!(etcd.starts_with("| raft | etcd-grpc | command |\n"), "{page}");
+        assert!(etcd.contains("| `get` | `get` | 4.00 ms (5.00×) |\n"), "{page}");
     }
 }

@@ -108,13 +108,13 @@ const VALKEY: &[Work] = {
 const ETCD: &[Work] = {
     use command::Call as C;
     &[
-        Work("raft mode: `get`", "`get`", None, Some(C::Get)),
-        Work("raft mode: `put`", "`put`", None, Some(C::Put)),
-        Work("raft mode: `lock`", "`lock`", None, Some(C::Lock)),
-        Work("raft mode: `lease grant`", "`lease grant`", None, Some(C::Lease)),
-        Work("raft mode: `export` of 300,000 keys", "`get --prefix`", None, Some(C::Export)),
-        Work("raft mode: `backup` of 300,000 keys", "`snapshot save`", None, Some(C::Backup)),
-        Work("raft mode: `delete --prefix` of 300,000 keys", "`del --prefix`", None, Some(C::Delete)),
+        Work("`get`", "`get`", None, Some(C::Get)),
+        Work("`put`", "`put`", None, Some(C::Put)),
+        Work("`lock`", "`lock`", None, Some(C::Lock)),
+        Work("`lease grant`", "`lease grant`", None, Some(C::Lease)),
+        Work("`export` of 300,000 keys", "`get --prefix`", None, Some(C::Export)),
+        Work("`backup` of 300,000 keys", "`snapshot save`", None, Some(C::Backup)),
+        Work("`delete --prefix` of 300,000 keys", "`del --prefix`", None, Some(C::Delete)),
     ]
 };
 
@@ -141,15 +141,15 @@ pub(crate) fn all() -> Vec<Row<Case>> {
 /// A row for each use of a mirror, each size and each library.
 pub(crate) fn mirrors() -> Vec<Row<Case>> {
     let works = [
-        ("`get` from a mirror", "a hit in its cache", Mirrored::Get),
-        ("loading a mirror", "`SCAN`, `MGET`", Mirrored::Load),
-        ("`put` until it shows in a mirror", "`SET` until its cache has it", Mirrored::Change),
+        ("`get`", "a cache hit", Mirrored::Get),
+        ("loading", "`SCAN`, `MGET`", Mirrored::Load),
+        ("`put` until visible", "`SET` until cached", Mirrored::Change),
     ];
 
     let mut rows = Vec::new();
     for (keys, size) in [(100, "100"), (100_000, "100,000")] {
         for (work, counterpart, mirrored) in works {
-            let work = &*format!("{work} of {size} keys").leak();
+            let work = &*format!("{work}, {size} keys").leak();
             for call in [Call::PythonMirror, Call::AsyncioMirror, Call::RustMirror] {
                 let case = Case { call: call(mirrored), keys, work, counterpart };
                 rows.push(case.into_row(&[Peer::Quorate, Peer::Redis]));
