@@ -247,7 +247,7 @@ a cluster of its own: a leader and 5 followers, 0.1 to 1 ms delay to each
 
          mean    p50    p95    p99                      ideal   above  delay  delay   delay
 quorum     ms     ms     ms     ms  writes/s  errors  mean ms   ideal  drawn   real  p99 ms
-     1  0.500  0.500  0.950  0.990    12,346       0    0.300  +0.200      -      -       -
+     1  0.500  0.500  0.950  0.990    12,346       0    0.300  +0.201      -      -       -
      2  1.001  1.000  1.901  1.981    12,346       0    0.300  +0.701      -      -       -
 
 every follower equals the leader after each quorum: 100 keys, values and versions (waited at most 4 ms)
