@@ -188,4 +188,17 @@ mod tests {
         assert_eq!(saved.downtime(None, 25_000).duration(), Some(Duration::from_secs(20)));
         assert_eq!(read(&path, &of_epoch(8)).unwrap(), SavedAges::default());
     }
+
+    #[test]
+    fn a_members_file_keeps_its_grace_periods() {
+        let fixture = include_bytes!("../../tests/fixtures/formats/ages-1-graces");
+        let directory = Folder::new();
+        let path = directory.path().join(FILE);
+        fs::write(&path, fixture).unwrap();
+
+        let saved = read(&path, &of_cluster("c")).unwrap();
+        assert!(saved.graces.is_some());
+        write(&directory.directory(), &saved).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), fixture);
+    }
 }

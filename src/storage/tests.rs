@@ -71,6 +71,7 @@ async fn the_time_of_the_last_write_lasts_until_a_program_starts_that_does_not_k
     // Such a program counts its start, and keeps the other rows.
     let connection = rusqlite::Connection::open(folder.path().join(DATABASE_FILE)).unwrap();
     let mut state = node_state::NodeState::load(&connection).ok().unwrap();
+    assert_eq!(["stored_by_unix_ms", "stored_by_start"].map(|row| state.number(row)), [Some(5_250), Some(3)]);
     state.put(STARTS, 4);
     state.save(&connection).ok().unwrap();
     drop(connection);
