@@ -358,15 +358,18 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let mut rows = Vec::new();
+        let mut has_data = false;
         let mut state = self.0.state.lock();
         for entry in entries {
-            // A new leader's own first entry must not hide how long the cluster was down.
-            if matches!(entry.payload, EntryPayload::Normal(_)) {
-                self.note_data();
-            }
+            has_data |= matches!(entry.payload, EntryPayload::Normal(_));
             rows.push(LogRow { position: position(&entry.log_id()), command: command_text(&entry.payload) });
             state.push(entry, self.0.cache_bytes_max);
         }
+        // A new leader's own first entry must not hide how long the cluster was down.
+        if has_data {
+            self.note_data();
+        }
+
         let appended = state.appended;
         if state.tell_at.take_if(|amount| appended.reaches(*amount)).is_some() {
             self.0.grown.notify_one();
