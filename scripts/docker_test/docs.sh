@@ -26,7 +26,10 @@ is_measured "$report" || fail "not all five quorums were measured"
 grep -q 'measuring for about' "$work/screen" || fail "the measurement has not said how long it takes"
 grep -q ' %  repetition ' "$work/screen" || fail "the measurement has shown no progress"
 [ "$(grep -ao '[^ ]*report\.html' "$work/screen")" = "$report/report.html" ] || fail "the report's path is not shown once"
-ok "the README's first screen works as it is written"
+ok "the README's four steps work as they are written"
+
+run env --chdir "$clone" docker compose up --wait || fail "the cluster has not returned to its defaults"
+until_true 30 "all followers to be up" is_whole
 
 # split_page PAGE: writes each `sh` block and each command of a `console` block to $work/steps/N.sh, and the
 # response that the page shows to N.json. Benchmarks get a fifth of their writes.

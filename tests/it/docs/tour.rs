@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Signal, kill_process};
 use serde_json::Value;
 
-use crate::support::command::{Guard, exit_code, pid_of, wait_until};
+use crate::support::command::{Guard, exit_code, pid_of, quorate, wait_until};
 use crate::support::local::LocalCluster;
 
 /// The signals that stand for commands of compose.
@@ -289,22 +289,31 @@ fn the_tour_is_true() {
 }
 
 #[test]
-fn the_first_screen_of_the_readme_is_true() {
+fn the_steps_of_the_readme_are_true() {
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
     let blocks = blocks(readme.split("\n## Choose a mode").next().unwrap());
     let texts = Vec::from_iter(blocks.iter().map(|block| block.text.as_str()));
     // scripts/docker_test.sh runs the commands that need Docker.
     let [
         "docker compose build leader && docker compose up --wait\n",
-        session,
+        _diagram,
+        write_and_read,
+        with_variables,
+        change,
         "scripts/quorum_latency.sh --writers 1\n",
         "cargo install --locked --path .\n",
     ] = texts[..]
     else {
         panic!("{texts:?}")
     };
-    let cluster = LocalCluster::start(&[]);
-    Tour::on(&cluster, "").check(session);
+
+    let variables = Vec::from_iter(with_variables.split(' ').map_while(|word| word.split_once('=')));
+    let cluster = LocalCluster::run(quorate(&["cluster", "--base-port", "0"], &variables));
+    let tour = Tour::on(&cluster, "");
+    tour.check(write_and_read);
+    let config = tour.shell("curl localhost:8000/config").output().unwrap().stdout;
+    assert!(config.ends_with(br#""write_quorum":4,"min_delay":"1ms","max_delay":"20ms"}"#));
+    tour.check(&change.replace("local-only", &cluster.token));
 }
 
 #[test]
