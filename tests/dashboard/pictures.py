@@ -100,7 +100,10 @@ def main(program):
         page.resize(1280, 900, scale=1.5)
         until(lambda: page.get("/read?key=user/10").get("version") and page.get("/data")["count"] > 90, 30, "no keys")
         page.view("write")
-        page.await_write()
+        with cluster.quiet():
+            page.prepare("write", "greeting", "hello")
+            page.send()
+            until(lambda: page.text("#flight-source").startswith("Your write"), what="the write is not replayed")
         take(page, "write", "#flight", "#flight")
 
         page.view("cluster")
