@@ -23,7 +23,7 @@ const LONG_RUNS_MAX: usize = 2;
 const CHART: &str = "latency.svg";
 
 /// The sections, by the names in their marks.
-const SECTIONS: [(&str, Section); 15] = [
+const SECTIONS: [(&str, Section); 14] = [
     ("setup", setup),
     ("quorums", quorums),
     ("quorum mode", |args, _| compare(args, rows::QUORUM)),
@@ -38,7 +38,6 @@ const SECTIONS: [(&str, Section); 15] = [
     ("memory", memory),
     ("small store", small_store),
     ("predictions", |args, programs| truth::summary(programs, args.repetitions.min(LONG_RUNS_MAX))),
-    ("disk predictions", |args, programs| truth::disk_summary(programs, args.repetitions)),
 ];
 /// The sections that are not repeated with the binary of `--against`. In those of throughput, it takes turns
 /// with the other systems.

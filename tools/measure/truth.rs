@@ -8,8 +8,6 @@
 //! *The floor.* Every other turn at quorum 3 is compared with those between them in the same way. Nothing differs there but the moment.
 //!
 //! *Clients.* Closed-loop clients write at quorum 3, the leader predicts `client_p50_ms`, and the same clients measure it at each quorum.
-//!
-//! *Disks.* Closed-loop clients write with `durability=memory`, the leader predicts `disk[]`, and they then write with `disk` at each quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::peers::{self, Cluster, Peer, Programs};
 use crate::requests;
-use crate::rows::{BASE, Disks, Work};
+use crate::rows::{BASE, Work};
 
 /// The quorum at which predictions are made.
 const QUORUM: usize = 3;
@@ -40,9 +38,6 @@ const TURN: Duration = Duration::from_millis(500);
 /// The closed-loop clients, and the quorums, with which `client_p50_ms` is measured.
 const CLIENTS: [usize; 4] = [1, 4, 16, 64];
 const CLIENT_QUORUMS: [usize; 3] = [1, QUORUM, 5];
-
-/// The closed-loop clients with which `disk[]` is checked.
-const DISK_CLIENTS: [usize; 2] = [1, 16];
 
 /// How many checks there were, and how many held.
 #[derive(Clone, Copy, Default)]
@@ -102,76 +97,8 @@ fn client_table(programs: &Programs, repetitions: usize) -> Result<String, Strin
     Ok(markdown(&rows))
 }
 
-/// An entry of `disk[]`, and the median that clients measured afterwards.
-struct DiskCheck {
-    clients: usize,
-    entry: Value,
-    real_ms: f64,
-}
-
-/// Each repetition has new clusters, which have seen no `disk` write.
-fn disk_checks(programs: &Programs, repetitions: usize) -> Result<Vec<DiskCheck>, String> {
-    let mut checks = Vec::new();
-    for clients in DISK_CLIENTS.repeat(repetitions) {
-        let work = Work { clients, has_delay: true, disks: Disks::Background, ..BASE };
-        let cluster = Cluster::start(Peer::Quorate, &work, programs)?;
-        closed_p50_ms(&cluster, &work, 10)?;
-        let prediction = prediction_of(&cluster)?;
-        for quorum in 1..=work.followers {
-            let on_disk = Work { quorum: Some(quorum), disks: Disks::Synced, ..work };
-            let real_ms = closed_p50_ms(&cluster, &on_disk, 2)?;
-            let mut entries = prediction["disk"].as_array().into_iter().flatten();
-            let entry = entries.find(|entry| entry["quorum"] == quorum).cloned().unwrap_or_default();
-            checks.push(DiskCheck { clients, entry, real_ms });
-        }
-    }
-    Ok(checks)
-}
-
-/// The checks of `disk[]`, summed over the repetitions: a single one depends too much on the disk's moment.
-pub(super) fn disk_summary(programs: &Programs, repetitions: usize) -> Result<String, String> {
-    Ok(summarise_disks(&disk_checks(programs, repetitions)?))
-}
-
-fn summarise_disks(checks: &[DiskCheck]) -> String {
-    let head = ["clients", "estimates", "median error", "within 15 %", "in the band"];
-    let row = |clients: Option<usize>| {
-        let own =
-            || checks.iter().filter(move |check| clients.is_none_or(|clients| clients == check.clients));
-        let mut tally = Tally::default();
-        for check in own() {
-            tally.add(check_disk(&check.entry, check.real_ms));
-        }
-        let errors = own().filter_map(|check| Some(error_percent(disk_p50_ms(&check.entry)?, check.real_ms)));
-        let error =
-            spread(errors).map(|[median, min, max]| format!("{median:+.0} % [{min:+.0} to {max:+.0}]"));
-        vec![
-            clients.map_or("all".to_owned(), |clients| clients.to_string()),
-            tally.checks.to_string(),
-            error.unwrap_or_else(|| "–".to_owned()),
-            Tally::share(tally.close, tally.checks),
-            Tally::share(tally.in_band, tally.checks),
-        ]
-    };
-    let rows = DISK_CLIENTS.map(Some).into_iter().chain([None]).map(row);
-    markdown(&Vec::from_iter([head.map(str::to_owned).to_vec()].into_iter().chain(rows)))
-}
-
-fn disk_p50_ms(entry: &Value) -> Option<f64> {
-    entry["client_p50_ms"]["value"].as_f64()
-}
-
 fn error_percent(predicted: f64, real: f64) -> f64 {
     100.0 * (predicted / real - 1.0)
-}
-
-/// Checks one entry of `disk[]`. A missing prediction counts as a wrong one.
-fn check_disk(entry: &Value, real: f64) -> Tally {
-    let band = &entry["client_p50_ms"];
-    let high = band["high"].as_f64().unwrap_or(f64::INFINITY);
-    let is_in_band = band["low"].as_f64().is_some_and(|low| (low..=high).contains(&real));
-    let is_close = disk_p50_ms(entry).is_some_and(|predicted| error_percent(predicted, real).abs() <= 15.0);
-    Tally { checks: 1, in_band: u32::from(is_in_band), close: u32::from(is_close) }
 }
 
 /// The median latency of a closed loop that runs for so many turns.
@@ -317,31 +244,6 @@ fn compare(predicted: LatencyBand, real: LatencyBand) -> Option<Tally> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_disk_check_takes_the_band_and_counts_a_missing_prediction_as_wrong() {
-        let check = |band: Value| {
-            let tally = check_disk(&json!({"p50_ms": 2.0, "client_p50_ms": band}), 2.0);
-            (tally.checks, tally.in_band, tally.close)
-        };
-        assert_eq!(check(json!({"value": 2.5, "low": 1.5, "high": 3.0})), (1, 1, 0));
-        assert_eq!(check(json!({"value": 1.8, "low": 1.7, "high": 1.9})), (1, 0, 1));
-        assert_eq!(check(Value::Null), (1, 0, 0));
-    }
-
-    #[test]
-    fn the_summary_of_disks_counts_bad_runs_too() {
-        let entry = json!({"client_p50_ms": {"value": 2.0, "low": 1.5, "high": 3.0}});
-        let checks = [(1, 2.0), (1, 1.0), (1, 2.5), (16, 2.0), (16, 2.0)]
-            .map(|(clients, real_ms)| DiskCheck { clients, entry: entry.clone(), real_ms });
-        let summary = summarise_disks(&checks).replace(' ', "");
-        let expected = [
-            "|1|3|+0%[-20to+100]|33%|67%|",
-            "|16|2|+0%[+0to+0]|100%|100%|",
-            "|all|5|+0%[-20to+100]|60%|80%|",
-        ];
-        assert_eq!(Vec::from_iter(summary.lines().skip(2)), expected);
-    }
 
     #[test]
     fn a_check_compares_both_bands() {
