@@ -203,10 +203,8 @@ fn without_followers(text: &str) -> String {
 /// Whether an output is what the page shows: line by line, and of a JSON object at least the members shown.
 fn agrees(expected: &str, shown: &str) -> bool {
     let (expected, shown): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), shown.lines().collect());
-    let is_same = |(expected, shown): (&&str, &&str)| match (
-        serde_json::from_str::<Value>(expected),
-        serde_json::from_str::<Value>(shown),
-    ) {
+    let json = |line: &str| serde_json::from_str::<Value>(line.trim_prefix("data: "));
+    let is_same = |(expected, shown): (&&str, &&str)| match (json(expected), json(shown)) {
         (Ok(expected), Ok(shown)) => includes(&shown, &expected),
         _ => expected == shown,
     };

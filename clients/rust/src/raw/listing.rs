@@ -20,6 +20,9 @@ pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryPara
     let mut listing = InitialListing::default();
     while let Ok(Some(chunk)) = transport.step(transport.chunk(&mut stream)).await {
         if let Some(Synced { version, history_id }) = listing.take(&chunk)? {
+            // A node of the release before has it only in the header.
+            let in_header = stream.headers().get("quorate-history-id").and_then(|id| id.to_str().ok());
+            let history_id = history_id.as_deref().or(in_header);
             let events = format!(r#"[{{"event":"synced","version":{version}}}]"#);
             let body =
                 format!(r#"{{"events":{events},"version":{version},"history_id":{}}}"#, json!(history_id));
