@@ -14,9 +14,10 @@ use super::{Prediction, Question, predict_in};
 use crate::mode::Durability;
 use crate::observe::rows::{NEVER, Row};
 
-/// Writes that a median needs, and that a 95th percentile needs.
+/// Writes that a median needs, and that the 95th and 99th percentiles need.
 const MEDIAN_WRITES_MIN: usize = 5;
 const P95_WRITES_MIN: usize = 40;
+const P99_WRITES_MIN: usize = 100;
 
 /// The latency of a `disk` write with this quorum.
 #[derive(Debug, Serialize, ToSchema)]
@@ -43,7 +44,7 @@ pub(super) fn latencies(rows: &[Arc<Row>], load: Option<ClientLoad>) -> Vec<Disk
     let outside_us = load.map(|load| load.estimated_outside_us.round() as u64);
 
     let of_quorum = |quorum: usize| {
-        let sorted_us = sorted_latencies_us(rows, quorum)?;
+        let sorted_us = sorted_latencies_us(rows, quorum, MEDIAN_WRITES_MIN)?;
         let ms = |level: f64, added_us: u64| finite_us(&sorted_us, level).map(|us| round_ms(us + added_us));
         let at_client = |outside_us: u64| {
             Some(LatencyBand { value: ms(0.5, outside_us)?, low: ms(0.25, 0)?, high: ms(0.75, outside_us) })
@@ -90,7 +91,7 @@ pub(super) fn predict_with(
 /// Moves the p99 of each quorum to that of the `disk` writes among `rows`. `None` if they are too few.
 fn add_fsyncs(prediction: &mut Prediction, rows: &[Arc<Row>]) -> Option<()> {
     for each in &mut prediction.quorums {
-        let on_disk_us = finite_us(&sorted_latencies_us(rows, each.quorum)?, 0.99);
+        let on_disk_us = finite_us(&sorted_latencies_us(rows, each.quorum, P99_WRITES_MIN)?, 0.99);
         each.p99_ms = each.p99_ms.zip(on_disk_us).map(|(p99, on_disk_us)| {
             let added_us = (on_disk_us as f64 - p99.value * 1e3).max(0.0);
             let later = |ms: f64| round_ms((ms * 1e3 + added_us).round() as u64);
@@ -101,10 +102,10 @@ fn add_fsyncs(prediction: &mut Prediction, rows: &[Arc<Row>]) -> Option<()> {
 }
 
 /// The latencies that the `disk` writes would have had with this quorum. `None` if they are too few.
-fn sorted_latencies_us(rows: &[Arc<Row>], quorum: usize) -> Option<Vec<u64>> {
+fn sorted_latencies_us(rows: &[Arc<Row>], quorum: usize, writes_min: usize) -> Option<Vec<u64>> {
     let mut latencies_us = Vec::from_iter(rows.iter().filter_map(|row| row.on_disk_us(quorum)));
     latencies_us.sort_unstable();
-    (latencies_us.len() >= MEDIAN_WRITES_MIN).then_some(latencies_us)
+    (latencies_us.len() >= writes_min).then_some(latencies_us)
 }
 
 fn finite_us(sorted_us: &[u64], level: f64) -> Option<u64> {
@@ -141,14 +142,18 @@ mod tests {
         assert_eq!(p99_ms, [Some(7.0), Some(7.0), Some(7.0), Some(7.0), None]);
     }
 
-    /// Keeps out a latency without the fsync that passes for the default write's.
+    /// Keeps out a latency without the fsync that passes for the default write's, and a p99 of a handful.
     #[test]
-    fn without_disk_writes_the_note_says_that_the_fsync_is_left_out() {
+    fn without_enough_disk_writes_the_note_says_that_the_fsync_is_left_out() {
         let question = Question::default();
-        let rows = rows(&SimulatedLoad::new(8), 4000, 1);
-        let (prediction, note) = predict_with(&rows, &question, Some(Durability::Disk));
-        assert_eq!(prediction, predict(&rows, &question));
-        assert!(note.contains("leaves out the fsync"), "{note}");
+        let in_memory = rows(&SimulatedLoad::new(8), 4000, 1);
+        for writes in [0, 99] {
+            let (older, newest) = in_memory.split_at(in_memory.len() - writes);
+            let rows = [older, &on_disk(newest, 7_000)].concat();
+            let (prediction, note) = predict_with(&rows, &question, Some(Durability::Disk));
+            assert_eq!(prediction, predict(&rows, &question));
+            assert!(note.contains("leaves out the fsync"), "{note}");
+        }
     }
 
     #[test]
