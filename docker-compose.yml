@@ -75,7 +75,8 @@ services:
       ADVERTISE_CLIENT: "127.0.0.1:${LEADER_PORT:-8000}"
       FOLLOWERS: follower1:5000,follower2:5000,follower3:5000,follower4:5000,follower5:5000
       WRITE_QUORUM: ${WRITE_QUORUM:-3}
-      DURABILITY: ${DURABILITY:-disk}
+      # Empty means disk. A `quorate bench` in this container would take that word, and find no disk of its own.
+      DURABILITY: ${DURABILITY:-}
       MIN_DELAY: ${MIN_DELAY:-0.1ms}
       MAX_DELAY: ${MAX_DELAY:-1ms}
       # No settings, but a common guess. The leader can only warn of what it gets.

@@ -142,6 +142,26 @@ fn cluster_and_bench_name_the_variables_that_they_ignore() {
     }
 }
 
+/// Keeps out a `bench` that fails in the lesson's read-only container.
+#[test]
+fn bench_needs_no_directory_for_the_variable_memory() {
+    turns::take_one();
+    for (durability, expected) in [("memory", 0), ("disk", 1)] {
+        let env = [("DURABILITY", durability), ("TMPDIR", "/dev/null/absent")];
+        let (code, _, stderr) = run(&words(&format!("{BENCH} --follower-count 1")), &env);
+        assert_eq!((code, stderr.contains("set TMPDIR")), (expected, expected == 1), "{stderr}");
+    }
+}
+
+/// Keeps out a cluster that never ran, and is said to be resumed.
+#[test]
+fn a_cluster_is_new_after_a_start_that_has_failed() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("follower1")).unwrap();
+    let cluster = start(&format!("--followers 1 --data {}", directory.path().display()), &[]);
+    assert!(cluster.printed.iter().any(|line| line.contains("This cluster is new")), "{:?}", cluster.printed);
+}
+
 /// Keeps out a start that is silent for 30 s, blames an intact node, and never shows the token for `recover`.
 fn check_forced_recovery(more: &str) {
     let directory = tempfile::tempdir().unwrap();

@@ -189,9 +189,13 @@ impl BenchArgs {
         if self.mode == Mode::Quorum {
             default_from("MIN_DELAY", &mut self.min_delay, parse_duration)?;
             default_from("MAX_DELAY", &mut self.max_delay, parse_duration)?;
+        }
+        if self.mode == Mode::Quorum && self.durability.is_none() {
             default_from("DURABILITY", &mut self.durability, |text| {
                 Durabilities::from_str(text, true).map_err(|_| "must be memory, disk or both".to_owned())
             })?;
+            // That is the default, for which the nodes need no disks.
+            self.durability.take_if(|durability| *durability == Durabilities::Memory);
         }
 
         // The image sets the address, which changes no result.

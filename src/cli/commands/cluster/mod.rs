@@ -200,7 +200,9 @@ pub(crate) async fn run(mut args: ClusterArgs) -> Result<(), CliError> {
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
 
-    let is_resumed = (0..=followers).any(|nth| data.join(local::node_id(args.mode, nth)).exists());
+    // A start that has failed leaves directories too.
+    let is_resumed =
+        held.is_some() && (0..=followers).any(|nth| data.join(local::node_id(args.mode, nth)).exists());
     let fate = match kept {
         None => "The data is temporary: Ctrl-C discards it.".to_owned(),
         Some(_) if is_resumed => format!("This cluster was resumed. The data is kept in {}", data.display()),
@@ -278,7 +280,10 @@ impl Temporary {
         let made = tempfile::Builder::new().prefix(&format!("quorate-{what}-")).tempdir();
         made.map(Temporary).map_err(|error| {
             let place = std::env::temp_dir();
-            CliError::Failed(format!("cannot make a directory for the data in {}: {error}", place.display()))
+            CliError::Failed(format!(
+                "cannot make a directory for the data in {}: {error}; set TMPDIR to another",
+                place.display()
+            ))
         })
     }
 
@@ -302,7 +307,10 @@ fn check(options: &ClusterOptions) -> Result<(), String> {
     if !(1..=FOLLOWERS_MAX).contains(&options.followers) {
         return Err(format!("--followers {}: it must be from 1 to {FOLLOWERS_MAX}", options.followers));
     }
-    if !(1..=options.followers).contains(&options.write_quorum) {
+    if options.write_quorum == 0 {
+        return Err("--write-quorum 0: a write always waits for a follower, so it must be at least 1".into());
+    }
+    if options.write_quorum > options.followers {
         return Err(format!(
             "--write-quorum or WRITE_QUORUM is {}: it must be from 1 to the number of followers, {}",
             options.write_quorum, options.followers
