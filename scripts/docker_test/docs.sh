@@ -28,6 +28,7 @@ grep -q ' %  repetition ' "$work/screen" || fail "the measurement has shown no p
 [ "$(grep -ao '[^ ]*report\.html' "$work/screen")" = "$report/report.html" ] || fail "the report's path is not shown once"
 ok "the README's four steps work as they are written"
 
+run env --chdir "$clone" docker compose down || fail "the cluster has not stopped"
 run env --chdir "$clone" docker compose up --wait || fail "the cluster has not returned to its defaults"
 until_true 30 "all followers to be up" is_whole
 
