@@ -315,7 +315,9 @@ fn the_client_for_a_shell_begins_again_where_changes_are_gone() {
     let event = |name: &str, key: &str, value: &str, version: u64| {
         format!("{{\"event\":\"{name}\",\"key\":\"{key}\",{value}\"version\":{version}}}\n")
     };
-    let synced = |version: u64| format!("{{\"event\":\"synced\",\"version\":{version}}}\n");
+    let history = leader.health()["history_id"].take();
+    let synced =
+        |version: u64| format!("{{\"event\":\"synced\",\"version\":{version},\"history_id\":{history}}}\n");
     assert_eq!(
         [watcher.line(), watcher.line()],
         [event("put", "app/a", "\"value\":{\"n\": 1.0},", first), synced(first)]
