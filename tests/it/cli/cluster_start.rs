@@ -153,13 +153,13 @@ fn bench_needs_no_directory_for_the_variable_memory() {
     }
 }
 
-/// Keeps out a cluster that never ran, and is said to be resumed.
+/// Keeps out "resumed" after a start that has failed, and "new" for data whose record was removed.
 #[test]
-fn a_cluster_is_new_after_a_start_that_has_failed() {
+fn directories_without_their_record_are_neither_new_nor_resumed() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("follower1")).unwrap();
     let cluster = start(&format!("--followers 1 --data {}", directory.path().display()), &[]);
-    assert!(cluster.printed.iter().any(|line| line.contains("This cluster is new")), "{:?}", cluster.printed);
+    assert!(cluster.printed.iter().any(|line| line.contains("an earlier start")), "{:?}", cluster.printed);
 }
 
 /// Keeps out a start that is silent for 30 s, blames an intact node, and never shows the token for `recover`.

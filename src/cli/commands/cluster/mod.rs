@@ -200,13 +200,16 @@ pub(crate) async fn run(mut args: ClusterArgs) -> Result<(), CliError> {
     }
     options.ports.find(options.followers + 1).map_err(CliError::Usage)?;
 
-    // A start that has failed leaves directories too.
-    let is_resumed =
-        held.is_some() && (0..=followers).any(|nth| data.join(local::node_id(args.mode, nth)).exists());
+    let has_directories = (0..=followers).any(|nth| data.join(local::node_id(args.mode, nth)).exists());
+    let origin = match (has_directories, &held) {
+        (false, _) => "is new",
+        (true, Some(_)) => "was resumed",
+        // They may be empty after a start that has failed, or have data whose record was removed.
+        (true, None) => "has what an earlier start has left",
+    };
     let fate = match kept {
         None => "The data is temporary: Ctrl-C discards it.".to_owned(),
-        Some(_) if is_resumed => format!("This cluster was resumed. The data is kept in {}", data.display()),
-        Some(_) => format!("This cluster is new. The data is kept in {}", data.display()),
+        Some(_) => format!("This cluster {origin}. The data is kept in {}", data.display()),
     };
 
     create(&data)?;
