@@ -74,7 +74,7 @@ pub(super) fn predict_with(
     let mut prediction = predict_in(&window, question);
     let note = match durability {
         None => "",
-        Some(_) if prediction.quorums.is_empty() => "",
+        Some(_) if prediction.quorums.iter().all(|each| each.p99_ms.is_none()) => "",
         Some(Durability::Memory) => {
             " The latency is that of durability=memory: with disk, an fsync comes on top."
         }
@@ -154,6 +154,13 @@ mod tests {
             assert_eq!(prediction, predict(&rows, &question));
             assert!(note.contains("leaves out the fsync"), "{note}");
         }
+    }
+
+    #[test]
+    fn without_a_p99_no_note_says_that_it_is_measured() {
+        let rows = on_disk(&rows(&SimulatedLoad::new(8), 250, 1), 7_000);
+        let (prediction, note) = predict_with(&rows, &Question::default(), Some(Durability::Disk));
+        assert_eq!((prediction.quorums.len(), note), (5, ""));
     }
 
     #[test]
