@@ -42,7 +42,7 @@ class LockHold(Hold):
         # Even a single try fails over for this long, like any call.
         self._timeout = session.timeout
         holder = f"{socket.gethostname()}:{os.getpid()}" if holder is None else argument_text("holder", holder)
-        self._own = Leader(holder, os.urandom(8).hex())
+        self._own = Leader(holder, os.urandom(16).hex())
         self._ticket = Ticket(session, name, self._own.id, self._own.value, self.ttl, self.patience)
         self._token: int | None = None
         self._held = HasValue(name, {"holder": self._own.value, "id": self._own.id})
