@@ -77,7 +77,7 @@ def test_a_ticket_names_its_waiter(store, cluster, key):
 @one_mode
 def test_a_waiter_queues_without_its_name_if_that_does_not_fit(store, cluster, key, caplog):
     # The ticket's prefix, `#` and the id fill MAX_KEY_BYTES.
-    name = key.ljust(1024 - 37, "n")
+    name = key.ljust(1024 - 53, "n")
     with ThreadPoolExecutor(2) as pool, store.lock(name, ttl=600):
         first, second = queue_up(pool, store, name, caplog, [600, 600])
         assert [len(ticket) for ticket in tickets(cluster, name)] == [1024, 1024]

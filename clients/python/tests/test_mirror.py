@@ -1,6 +1,7 @@
 """A mirror of a healthy cluster."""
 
 import asyncio
+import re
 import sys
 import threading
 import tracemalloc
@@ -16,6 +17,10 @@ from quorate import AsyncClient, Client, Delete, Entry, Put, Unavailable
 @pytest.fixture
 def no_periodic_syncs(monkeypatch):
     monkeypatch.setattr("quorate._core.mirror._SYNC_INTERVAL_S", 10 * PATIENCE)
+
+
+def is_long_poll(path):
+    return re.search(r"wait=\d{4,}ms", path) is not None
 
 
 def keepers():
@@ -67,7 +72,7 @@ def test_a_thread_s_poll_is_interrupted_without_a_timer(cluster, key, no_periodi
         monkeypatch.setattr(name, PATIENCE)
     with Gateway(cluster.leader().url) as gateway, Client(gateway.url, timeout=PATIENCE) as store:
         with store.mirror(key) as mirror:
-            until(lambda: "wait=0ms" not in gateway.requests[-1])
+            until(lambda: is_long_poll(gateway.requests[-1]))
             mirror.sync(timeout=10)
 
 
@@ -75,7 +80,7 @@ def test_a_thread_s_poll_is_interrupted_without_a_timer(cluster, key, no_periodi
 def test_reads_make_no_request_and_cannot_change_the_copy(connect, store, cluster, key, no_periodic_syncs):
     store.put(key, {"users": [1]})
     with Gateway(cluster.leader().url) as gateway, connect([gateway.url]).mirror(key) as mirror:
-        until(lambda: "wait=0ms" not in gateway.requests[-1])
+        until(lambda: is_long_poll(gateway.requests[-1]))
         gateway.requests.clear()
         mirror.get(key).value["users"].append(2)
         mirror.list()[0].value.clear()
