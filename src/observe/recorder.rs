@@ -4,9 +4,10 @@
 //!   write ──Sampler──▶ open row ──delivered, once per follower──▶ settled row ──▶ predictions
 //! ```
 //!
-//! A row is settled once every follower has acknowledged its write, and synced it if it is a `disk` write, or
-//! is down. At the latest it is settled when no client would wait any more, and what has not come by then
-//! counts as infinitely late.
+//! A row is settled once it has its quorum, and every follower has acknowledged its write, and synced it if it is
+//! a `disk` write, or is down. At the latest it is settled when no client would wait any more, and what has not
+//! come by then counts as infinitely late. Until it has its quorum, a row counts as the write does: it takes a
+//! follower that returns, and forgets one that restarts.
 //!
 //! Rows settle in the order of their writes. If the fast ones were taken first, the newest rows would lack
 //! their slow acknowledgements, and slow followers would look fast.
@@ -97,8 +98,7 @@ pub(crate) struct NewRow {
 /// The fsyncs that a `disk` write waits for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AwaitedSyncs {
-    /// The followers with a disk that are up, and have not synced it yet. One that returns later would show the
-    /// length of its outage, not of an fsync.
+    /// The followers with a disk that are up, and have not synced it yet.
     pub followers: FollowerBits,
     /// A follower counts once it has synced the write, and every version up to this one.
     pub through: u64,
@@ -166,6 +166,27 @@ struct OpenRow {
 }
 
 impl OpenRow {
+    /// Returns true if the row shows all that its client waits for.
+    fn has_quorum(&self) -> bool {
+        let Row { followers, quorum, durability, .. } = &self.row;
+        let acks = followers.iter().filter(|times| times.ack_us.is_some()).count();
+        let syncs = followers.iter().filter(|times| times.synced_us.is_some()).count();
+        acks >= *quorum && (*durability != Some(Durability::Disk) || syncs >= *quorum)
+    }
+
+    fn takes_ack(&self, follower: usize, now: Instant) -> bool {
+        let is_needed = || self.row.followers[follower].ack_us.is_none() && !self.has_quorum();
+        now <= self.given_up_at && (self.awaited & (1 << follower) != 0 || is_needed())
+    }
+
+    fn takes_sync(&self, follower: usize, now: Instant) -> bool {
+        let is_missing =
+            self.row.durability == Some(Durability::Disk) && self.row.followers[follower].synced_us.is_none();
+        is_missing
+            && now <= self.given_up_at
+            && (self.syncs.followers & (1 << follower) != 0 || !self.has_quorum())
+    }
+
     fn acked(&mut self, ack: &Ack, delay: Duration) {
         let since = |at: Instant| micros(at.saturating_duration_since(self.arrived_at));
         let times = &mut self.row.followers[ack.follower];
@@ -174,6 +195,8 @@ impl OpenRow {
             times.sent_us = Some(since(ack.sent_at));
             times.ack_us = Some(since(ack.acked_at));
             times.batch = Some(ack.batch);
+            // Until it is known when the write became visible there.
+            self.awaited |= 1 << ack.follower;
         }
     }
 
@@ -244,8 +267,8 @@ impl RowRecorder {
         }
     }
 
-    /// Begins a row. `serving` are the followers that take entries now: the acknowledgements of the others will not count
-    /// for this write. Returns whether there is one: if too many rows are open, this one is left out.
+    /// Begins a row. `serving` are the followers that take entries now, for which it waits even beyond its quorum.
+    /// Returns whether there is one: if too many rows are open, this one is left out.
     pub(crate) fn begin(&mut self, begun: NewRow, serving: FollowerBits) -> bool {
         self.settle(serving, begun.arrived_at);
         // In raft mode batches may overlap when the leader changes, and the outcomes of the later one may be handled first.
@@ -255,15 +278,6 @@ impl RowRecorder {
             return false;
         }
         let began_at = *self.began_at.get_or_insert(begun.arrived_at);
-        let never = |node_id| FollowerTimes {
-            node_id,
-            delay_us: 0,
-            sent_us: None,
-            visible_us: None,
-            ack_us: None,
-            synced_us: None,
-            batch: None,
-        };
         let durability = if begun.syncs.is_some() { Durability::Disk } else { Durability::Memory };
         let row = Row {
             version: begun.version,
@@ -276,7 +290,7 @@ impl RowRecorder {
             timeout_us: micros(begun.timeout),
             answered_us: None,
             commit_us: begun.committed_at.map(|at| micros(at.saturating_duration_since(begun.arrived_at))),
-            followers: begun.followers.into_iter().map(never).collect(),
+            followers: begun.followers.into_iter().map(FollowerTimes::never).collect(),
             probes: Vec::new(),
         };
         self.open.push_back(OpenRow {
@@ -329,12 +343,30 @@ impl RowRecorder {
         now: Instant,
     ) {
         let first = self.open.partition_point(|open| open.row.version <= above);
-        for OpenRow { row, syncs, arrived_at, given_up_at, .. } in self.open.range_mut(first..) {
-            let is_awaited = syncs.followers & (1 << follower) != 0 && now <= *given_up_at;
-            if is_awaited && has_synced(row.version, syncs.through) {
-                row.followers[follower].synced_us = Some(micros(now - *arrived_at));
-                syncs.followers &= !(1 << follower);
+        for open in self.open.range_mut(first..) {
+            if open.takes_sync(follower, now) && has_synced(open.row.version, open.syncs.through) {
+                open.row.followers[follower].synced_us = Some(micros(now - open.arrived_at));
+                open.syncs.followers &= !(1 << follower);
             }
+        }
+    }
+
+    /// Records that a follower has installed a snapshot, which acknowledges each version that it `holds`.
+    pub(crate) fn installed(&mut self, follower: usize, holds: impl Fn(u64) -> bool, now: Instant) {
+        let ack = Ack { follower, batch: 0, sent_at: now, acked_at: now };
+        for open in &mut self.open {
+            if open.takes_ack(follower, now) && holds(open.row.version) {
+                open.acked(&ack, Duration::ZERO);
+                open.visible(follower, now, now);
+            }
+        }
+    }
+
+    /// Records that a follower has restarted, and so no longer counts for the writes that still wait.
+    pub(crate) fn forget(&mut self, follower: usize, now: Instant) {
+        for open in self.open.iter_mut().filter(|open| now <= open.given_up_at && !open.has_quorum()) {
+            let times = &mut open.row.followers[follower];
+            *times = FollowerTimes::never(times.node_id.clone());
         }
     }
 
@@ -342,7 +374,7 @@ impl RowRecorder {
     fn awaiting(&mut self, version: u64, follower: usize, now: Instant) -> Option<&mut OpenRow> {
         // Versions are in order, because rows begin in the order in which these are assigned.
         let at = self.open.binary_search_by_key(&version, |open| open.row.version).ok()?;
-        Some(&mut self.open[at]).filter(|open| open.awaited & (1 << follower) != 0 && now <= open.given_up_at)
+        Some(&mut self.open[at]).filter(|open| open.takes_ack(follower, now))
     }
 
     /// The oldest version whose row is open.
@@ -350,10 +382,11 @@ impl RowRecorder {
         self.open.front().map(|open| open.row.version)
     }
 
-    /// Settles the oldest rows, up to the first that still waits for a follower of `serving`.
+    /// Settles the oldest rows, up to the first that still waits for its quorum or for a follower of `serving`.
     pub(crate) fn settle(&mut self, serving: FollowerBits, now: Instant) {
         let is_settled = |open: &mut OpenRow| {
-            (open.awaited | open.syncs.followers) & serving == 0 || now > open.given_up_at
+            let has_all = (open.awaited | open.syncs.followers) & serving == 0;
+            (has_all && open.has_quorum()) || now > open.given_up_at
         };
         while let Some(OpenRow { row, cycle_us, .. }) = self.open.pop_front_if(is_settled) {
             let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
@@ -503,11 +536,10 @@ mod tests {
     fn a_follower_that_is_down_is_infinitely_late_and_stays_so() {
         let (mut rows, start) = (RowRecorder::new(10), Instant::now());
         begin(&mut rows, 7, start, 0b011);
-        let late = delivery(2, &[7], start, Duration::from_millis(1));
-        rows.delivered(&late);
         for follower in [0, 1] {
             rows.delivered(&delivery(follower, &[7], start, Duration::from_millis(2)));
         }
+        rows.delivered(&delivery(2, &[7], start, Duration::from_millis(3)));
         rows.settle(ALL, start);
         assert_eq!(
             rows.settled()[0].followers.iter().map(|times| times.ack_us).collect::<Vec<_>>(),
@@ -515,6 +547,45 @@ mod tests {
         );
         assert_eq!(rows.acknowledged_by(7).unwrap().len(), 2);
         assert_eq!(rows.acknowledged_by(8), None);
+    }
+
+    /// Keeps out a write that has succeeded, and whose row says that it has timed out.
+    #[test]
+    fn a_follower_that_returns_counts_while_the_quorum_is_missing() {
+        let (mut rows, start) = (RowRecorder::new(10), Instant::now());
+        let after = |ms: u64| start + Duration::from_millis(ms);
+        let syncs = Some(AwaitedSyncs { followers: 0b011, through: 0 });
+        rows.begin(NewRow { syncs, ..new_row(7, start) }, 0b011);
+        rows.delivered(&delivery(0, &[7], start, Duration::from_millis(1)));
+        rows.synced(0, 0, |_, _| true, after(2));
+        rows.settle(0b001, after(3));
+
+        rows.delivered(&delivery(2, &[7], start, Duration::from_millis(4)));
+        rows.settle(0b101, after(4));
+        rows.synced(2, 0, |_, _| true, after(5));
+        rows.settle(0b101, after(5));
+        let row = &rows.settled()[0];
+        assert_eq!((row.answered_us, row.on_disk_us(2)), (Some(4_000), Some(5_000)));
+    }
+
+    /// Keeps out a row that counts what a follower has lost, and so ends before its write.
+    #[test]
+    fn a_follower_that_restarts_counts_from_its_snapshot_on() {
+        let (mut rows, start) = (RowRecorder::new(10), Instant::now());
+        let after = |ms: u64| start + Duration::from_millis(ms);
+        for version in [7, 8] {
+            begin(&mut rows, version, start, 0b011);
+        }
+        rows.delivered(&delivery(0, &[7], start, Duration::from_millis(1)));
+        rows.delivered(&delivery(1, &[7, 8], start, Duration::from_millis(1)));
+
+        rows.forget(1, after(2));
+        rows.delivered(&delivery(0, &[8], start, Duration::from_millis(3)));
+        rows.installed(1, |_| false, after(4));
+        rows.installed(1, |_| true, after(9));
+        rows.settle(ALL, after(9));
+        let answered_us = Vec::from_iter(rows.settled().iter().map(|row| row.answered_us));
+        assert_eq!(answered_us, [Some(1_000), Some(9_000)]);
     }
 
     /// Keeps out a recorder that stops because one acknowledgement never comes: its follower restarted before
@@ -562,8 +633,9 @@ mod tests {
             begin(&mut rows, version, start, ALL);
         }
         assert_eq!((rows.open.len(), rows.settled().len()), (10, 0), "all of them still wait");
-        rows.settle(0, start);
-        (101..=150).for_each(|version| assert!(begin(&mut rows, version, start, 0)));
+        // Each begins when no client waits for the ones before it.
+        let at = |version: u64| start + Duration::from_secs(2 * version);
+        (101..=150).for_each(|version| assert!(begin(&mut rows, version, at(version), 0)));
         assert_eq!((rows.open.len(), rows.settled().len()), (1, 10));
         assert!(rows.settled().iter().map(|row| Some(row.version)).eq(rows.cycles_us()));
     }

@@ -71,6 +71,21 @@ pub struct FollowerTimes {
     pub batch: Option<u64>,
 }
 
+impl FollowerTimes {
+    /// The times of a follower that has not had the write.
+    pub(super) fn never(node_id: Arc<str>) -> FollowerTimes {
+        FollowerTimes {
+            node_id,
+            delay_us: 0,
+            sent_us: None,
+            visible_us: None,
+            ack_us: None,
+            synced_us: None,
+            batch: None,
+        }
+    }
+}
+
 /// A read at one follower, soon after the write was answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {

@@ -11,10 +11,10 @@ mod stalls;
 
 use serde_json::{Value, json};
 
-use crate::support::command::run_as_admin;
+use crate::support::command::{DEADLINE, run_as_admin};
 use crate::support::durable::Durable;
 use crate::support::members::Members;
-use crate::support::processes::{Cluster, Process, until};
+use crate::support::processes::{Client, Cluster, Process, until};
 
 fn data(node: &Process) -> Value {
     node.get("/data").unwrap().body["data"].take()
@@ -302,6 +302,34 @@ fn a_traced_disk_write_reports_the_fsyncs_that_it_waited_for() {
         assert_eq!(row["durability"], durability);
         assert_eq!(followers.iter().filter(|times| times["synced_us"].is_u64()).count(), disks, "{row}");
     }
+}
+
+/// Keeps out a trace that lacks a follower of the response, and a row of a successful write that has timed out.
+#[test]
+fn a_trace_has_the_follower_that_restarted_during_its_write() {
+    let mut durable = Durable::started(2, 1, &[("MAX_MISSED_HEARTBEATS", "1000"), ("WRITE_TIMEOUT", "60s")]);
+    let before = durable.leader().try_write("?quorum=2&durability=disk", "k", 0).ok()["version"].as_u64();
+    let mut client = Client::new(durable.leader().addr(), DEADLINE);
+
+    durable.cluster.nodes[2].freeze();
+    let writer = std::thread::spawn(move || {
+        client.send_text("PUT", "/kv/k?trace=true&quorum=2&durability=disk", Some("1")).unwrap().1
+    });
+    until("the write waits", || {
+        let version = durable.leader().get("/read?key=k&consistency=local")?.body["version"].as_u64();
+        if version > before { Ok(()) } else { Err(format!("{version:?}")) }
+    });
+    durable.cluster.kill(&[2]);
+    durable.cluster.restart(&[2]);
+
+    let response: Value = serde_json::from_str(&writer.join().unwrap()).unwrap();
+    let acks = response["acknowledged_by"].as_array().unwrap();
+    assert_eq!(acks.iter().filter(|ack| ack["synced_ms"].is_f64()).count(), 2, "{response}");
+    let path = format!("/predict/rows?version={}", response["version"]);
+    let row: Value = until("its row is settled", || {
+        serde_json::from_str(&durable.leader().text("GET", &path, None).1).map_err(|error| error.to_string())
+    });
+    assert!(row["answered_us"].is_u64(), "{row}");
 }
 
 /// Keeps out a latency on disk that no `disk` write has shown.

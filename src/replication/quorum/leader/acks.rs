@@ -95,12 +95,14 @@ impl Leader {
         if link < self.follower_count() {
             let (first, last) = core.tally.span();
             let held = core.progress[link].held();
+            self.env.observer.recorder().installed(link, |version| held.contains(version), Instant::now());
             let older = core.tally.older().into_iter().filter(|version| held.contains(*version));
             for version in older.chain(held.within(first, last)) {
                 count_ack(&mut core.tally, link, version);
             }
         }
 
+        self.time_sync(core, link, 0);
         self.release_synced(core, 0);
         self.links()[link].sync.notify_one();
         self.serve_if_ready(core);
@@ -124,6 +126,7 @@ impl Leader {
         core.progress[link].restarted();
         if link < self.follower_count() {
             core.tally.forget(link);
+            self.env.observer.recorder().forget(link, Instant::now());
         }
     }
 
