@@ -171,7 +171,8 @@ async fn lineage(replication: &Replication, started_at: Version) -> Option<Linea
     let began_at = match (member.snapshot_index, started_at) {
         // A restored or recovered cluster begins with a snapshot.
         (0, _) => 0,
-        (_, 0) => version,
+        // A restore skips versions, so the cluster's own says nothing about what it began with.
+        (_, 0) => member.restored_version.unwrap_or(version),
         _ => started_at,
     };
     Some(Lineage { id: member.cluster_id?, parent: None, is_restart: false, began_at, version })

@@ -172,6 +172,20 @@ fn backups_outlive_the_loss_of_a_raft_cluster() {
     check_retention(&mut members, &directory);
 }
 
+/// Keeps out a healthy cluster whose newest backup lies on another machine than the one that has restored.
+#[test]
+fn a_raft_member_that_joins_a_restored_cluster_warns_of_its_newer_backups() {
+    let directory = tempdir().unwrap();
+    let mut members =
+        Members::started(3, &[("BACKUP_DIR", settings(&directory)[0].1), ("BACKUP_EVERY", "1s")]);
+    let [restored, newer] = [(); 2].map(|()| save(&members.nodes[members.leader()]));
+
+    let elsewhere = tempdir().unwrap();
+    members.nodes[0].set("BACKUP_DIR", settings(&elsewhere)[0].1);
+    members.lose_all(Some(&restored));
+    expect_warning(&members.nodes[1], &[newer]);
+}
+
 /// The leader that began empty records nothing: it is of an earlier release, or dies at once.
 #[test]
 fn a_loss_is_noticed_by_the_next_leader() {

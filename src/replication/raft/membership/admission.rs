@@ -128,7 +128,8 @@ impl Admission {
             cluster_id: cluster_id.clone(),
             ..Member::default()
         });
-        Ok(JoinReply { cluster_id, is_accepted, is_next, leader, stays_learner })
+        let restored_version = self.cluster.peers.status().restored_version;
+        Ok(JoinReply { cluster_id, is_accepted, is_next, leader, stays_learner, restored_version })
     }
 
     /// Puts a node into the queue, unless it is there already. Returns false if the queue is full.
