@@ -384,9 +384,11 @@ impl RowRecorder {
 
     /// Settles the oldest rows, up to the first that still waits for its quorum or for a follower of `serving`.
     pub(crate) fn settle(&mut self, serving: FollowerBits, now: Instant) {
+        // One write that waits for a follower which is down must not keep all later ones from being recorded.
+        let is_full = self.open.len() >= self.rows_max;
         let is_settled = |open: &mut OpenRow| {
             let has_all = (open.awaited | open.syncs.followers) & serving == 0;
-            (has_all && open.has_quorum()) || now > open.given_up_at
+            (has_all && (is_full || open.has_quorum())) || now > open.given_up_at
         };
         while let Some(OpenRow { row, cycle_us, .. }) = self.open.pop_front_if(is_settled) {
             let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
@@ -633,9 +635,8 @@ mod tests {
             begin(&mut rows, version, start, ALL);
         }
         assert_eq!((rows.open.len(), rows.settled().len()), (10, 0), "all of them still wait");
-        // Each begins when no client waits for the ones before it.
-        let at = |version: u64| start + Duration::from_secs(2 * version);
-        (101..=150).for_each(|version| assert!(begin(&mut rows, version, at(version), 0)));
+        rows.settle(0, start);
+        (101..=151).for_each(|version| assert!(begin(&mut rows, version, start, 0)));
         assert_eq!((rows.open.len(), rows.settled().len()), (1, 10));
         assert!(rows.settled().iter().map(|row| Some(row.version)).eq(rows.cycles_us()));
     }
