@@ -199,7 +199,7 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
     for each in prediction["quorums"]:
         each.update(p50_ms=band(each["quorum"]), p95_ms=band(90), p99_ms=band(400), client_p50_ms=band(5))
         each["measured"] = {"writes": 900, "p50_ms": band(6), "p99_ms": band(1000), "stale": []}
-    disk = [{"quorum": quorum, "p50_ms": 19, "writes": 50} for quorum in range(1, 6)]
+    disk = [{"quorum": quorum, "source": "measured", "p50_ms": 19, "writes": 50} for quorum in range(1, 6)]
     with prepared(page, STAGE, RECORDER):
         feed(page, "status", page.get("/api/status"))
         feed(page, "predict", prediction)
@@ -209,6 +209,9 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
         assert "fsync" not in page.text("#cost figcaption")
         page.click("#extras [name=disk]")
         assert page.text("#cost figcaption").endswith("19.0\xa0mswas measured at the leader, with the fsync.")
+        feed(page, "predict", {**prediction, "disk": [{**each, "source": "estimated"} for each in disk]})
+        assert "without the fsync" in page.text("#cost figcaption")
+        feed(page, "predict", {**prediction, "disk": disk})
         await_top("20 ms")
         for name in ("client", "ideal", "tails"):
             page.click(f"#extras [name={name}]")
