@@ -77,7 +77,9 @@ pub(super) fn summary(rows: &[Row], lines: &[Line], pgo: Option<&[Line]>) -> Str
 
         let cell = |get: fn(&Figures) -> f64| with_spread(runs.iter().map(|figures| get(figures)));
         let speed = |build| {
-            let other = row.peers.iter().find(|other| peer.is_own() && !other.is_own())?;
+            let is_measured = |other: &&Peer| !of_one(lines, row.title, **other).is_empty();
+            let other =
+                row.peers.iter().filter(is_measured).rfind(|other| peer.is_own() && !other.is_own())?;
             let pairs = Pairs::of(row.title, (build, peer), (lines, *other));
             Some(pairs.ratio(|f| f.per_second)? + pairs.mark)
         };
@@ -206,7 +208,7 @@ pub(super) fn put_into(page: &str, name: &str, report: &str) -> Result<String, S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::QUORUM;
+    use crate::rows::{QUORUM, RAFT};
 
     fn line(peer: Peer, per_second: f64, foreign_cores: f64) -> Line {
         let figures = Figures { per_second, foreign_cores, ..Figures::default() };
@@ -238,6 +240,16 @@ mod tests {
         assert!(table([100.0, 200.0, 300.0]).contains(" 1.20× [1.10–1.30] |"));
         assert!(table([220.0, 200.0, 300.0]).contains(" 1.20×† [0.50–1.30] |"));
         assert_eq!(ratios(QUORUM, &ours, &[]), "");
+    }
+
+    /// Keeps out a table without ratios, because the row lists a peer that the run has left out.
+    #[test]
+    fn the_ratio_is_to_a_peer_that_was_measured() {
+        for peer in [Peer::Etcd, Peer::EtcdGrpc] {
+            let lines = [runs(Peer::Raft, [300.0; 3]), runs(peer, [100.0; 3])].concat();
+            let table = summary(RAFT, &lines, None);
+            assert!(table.contains("300 (3.00× "), "{table}");
+        }
     }
 
     #[test]
