@@ -75,7 +75,8 @@ part_consul() {
 part_measure() {
   need_program
   cargo build --quiet --locked --release --example measure
-  "$target/release/examples/measure" page --quorate "$QUORATE_BIN" --peers quorate,raft \
+  # That script installs the Python client, which some sections time.
+  MEASURE_BIN=$target/release/examples/measure scripts/compare_peers.sh page --quorate "$QUORATE_BIN" --peers quorate,raft \
     --repetitions 1 --seconds 0.2 --warm-up 0.1 --keys 10000 --age 10000
 }
 
