@@ -10,7 +10,8 @@
 //! follower that returns, and forgets one that restarts.
 //!
 //! Rows settle in the order of their writes. If the fast ones were taken first, the newest rows would lack
-//! their slow acknowledgements, and slow followers would look fast.
+//! their slow acknowledgements, and slow followers would look fast. Only a row that waits for nothing but a
+//! follower's return lets later ones pass.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -377,29 +378,39 @@ impl RowRecorder {
         Some(&mut self.open[at]).filter(|open| open.takes_ack(follower, now))
     }
 
-    /// The oldest version whose row is open.
-    pub(crate) fn first_open(&self) -> Option<u64> {
-        self.open.front().map(|open| open.row.version)
+    /// Returns true if the row of this write is open.
+    pub(crate) fn is_open(&self, version: u64) -> bool {
+        self.open.binary_search_by_key(&version, |open| open.row.version).is_ok()
     }
 
-    /// Settles the oldest rows, up to the first that still waits for its quorum or for a follower of `serving`.
+    /// Settles the oldest rows, up to the first that still waits for a follower of `serving`.
     pub(crate) fn settle(&mut self, serving: FollowerBits, now: Instant) {
-        // One write that waits for a follower which is down must not keep all later ones from being recorded.
+        // Writes that wait for a follower which is down must not keep all later ones from being recorded.
         let is_full = self.open.len() >= self.rows_max;
-        let is_settled = |open: &mut OpenRow| {
-            let has_all = (open.awaited | open.syncs.followers) & serving == 0;
-            (has_all && (is_full || open.has_quorum())) || now > open.given_up_at
-        };
-        while let Some(OpenRow { row, cycle_us, .. }) = self.open.pop_front_if(is_settled) {
-            let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
-            self.acks.record(&row);
-            self.settled.push_back(Arc::new(Row { answered_us, ..row }));
-            self.cycles_us.push_back(cycle_us);
-            if self.settled.len() > self.rows_max {
-                self.settled.pop_front();
-                self.cycles_us.pop_front();
+        let mut at = 0;
+        while let Some(open) = self.open.get(at) {
+            let is_awaited = now <= open.given_up_at;
+            if is_awaited && (open.awaited | open.syncs.followers) & serving != 0 {
+                break;
+            }
+            if is_awaited && !is_full && !open.has_quorum() {
+                at += 1;
+            } else if let Some(open) = self.open.remove(at) {
+                self.keep(open);
             }
         }
+    }
+
+    fn keep(&mut self, OpenRow { row, cycle_us, .. }: OpenRow) {
+        if self.settled.len() >= self.rows_max {
+            self.settled.pop_front();
+            self.cycles_us.pop_front();
+        }
+        let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
+        self.acks.record(&row);
+        let at = self.settled.iter().rposition(|other| other.version < row.version).map_or(0, |at| at + 1);
+        self.settled.insert(at, Arc::new(Row { answered_us, ..row }));
+        self.cycles_us.insert(at, cycle_us);
     }
 
     /// The times that acknowledgements took, over all rows that have settled.
@@ -568,6 +579,26 @@ mod tests {
         rows.settle(0b101, after(5));
         let row = &rows.settled()[0];
         assert_eq!((row.answered_us, row.on_disk_us(2)), (Some(4_000), Some(5_000)));
+    }
+
+    /// Keeps out successful writes without a row for as long as an earlier one waits.
+    #[test]
+    fn a_row_that_waits_for_a_return_lets_later_ones_pass() {
+        let (mut rows, start) = (RowRecorder::new(10), Instant::now());
+        let versions = |rows: &RowRecorder| Vec::from_iter(rows.settled().iter().map(|row| row.version));
+        begin(&mut rows, 6, start, ALL);
+        rows.begin(NewRow { quorum: 3, ..new_row(7, start) }, ALL);
+        begin(&mut rows, 8, start, ALL);
+        for follower in [0, 1] {
+            rows.delivered(&delivery(follower, &[6, 7, 8], start, Duration::from_millis(1)));
+        }
+        rows.settle(0b011, start);
+        assert_eq!(versions(&rows), [6, 8]);
+
+        rows.delivered(&delivery(2, &[7], start, Duration::from_millis(9)));
+        rows.settle(ALL, start);
+        assert_eq!((versions(&rows), rows.cycles_us()), (vec![6, 7, 8], vec![Some(6), Some(7), Some(8)]));
+        assert_eq!(rows.row(7).unwrap().answered_us, Some(9_000));
     }
 
     /// Keeps out a row that counts what a follower has lost, and so ends before its write.

@@ -332,6 +332,33 @@ fn a_trace_has_the_follower_that_restarted_during_its_write() {
     assert!(row["answered_us"].is_u64(), "{row}");
 }
 
+/// Keeps out a dashboard that says of a successful write that it was not recorded.
+#[test]
+fn a_write_that_waits_for_a_dead_follower_hides_no_later_row() {
+    let mut cluster = Cluster::start(2, 1, &[("WRITE_TIMEOUT", "10m"), ("MAX_MISSED_HEARTBEATS", "30")]);
+    let before = cluster.nodes[0].try_write("?quorum=2", "k", 0).ok()["version"].as_u64();
+    let mut client = Client::new(cluster.nodes[0].addr(), DEADLINE);
+
+    cluster.nodes[2].freeze();
+    let writer = std::thread::spawn(move || client.send_text("PUT", "/kv/k?trace=true&quorum=2", Some("1")));
+    until("the write waits", || {
+        let version = cluster.nodes[0].get("/read?key=k&consistency=local")?.body["version"].as_u64();
+        if version > before { Ok(()) } else { Err(format!("{version:?}")) }
+    });
+    cluster.kill(&[2]);
+
+    let later = cluster.nodes[0].write("?trace=true", "other", 2);
+    let path = format!("/predict/rows?version={later}");
+    let row: Value = until("the later row is settled", || {
+        serde_json::from_str(&cluster.nodes[0].text("GET", &path, None).1).map_err(|error| error.to_string())
+    });
+    assert!(row["answered_us"].is_u64(), "{row}");
+    assert!(!writer.is_finished());
+
+    cluster.restart(&[2]);
+    assert_eq!(writer.join().unwrap().unwrap().0, 200);
+}
+
 /// Keeps out a latency on disk that no `disk` write has shown.
 #[test]
 fn the_load_brings_figures_for_disks_only_when_it_asks_for_them() {

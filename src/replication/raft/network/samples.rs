@@ -66,8 +66,7 @@ const FOLLOWERS_FRESH: Duration = Duration::from_millis(50);
 
 impl State {
     fn forget_settled(&mut self, rows: &RowRecorder) {
-        let first_open = rows.first_open();
-        self.open.retain(|(_, version, _)| first_open.is_some_and(|first| *version >= first));
+        self.open.retain(|(_, version, _)| rows.is_open(*version));
     }
 }
 
