@@ -22,7 +22,7 @@ use crate::config::BackupConfig;
 use crate::directory_sync::sync_directory;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
-use crate::replication::backup::{Backup, Backups, LastBackup, Lineage};
+use crate::replication::backup::{Backup, Backups, LastBackup, Lineage, version_in_cluster_id};
 use crate::replication::status::{ModeStatus, Role};
 use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
@@ -168,14 +168,14 @@ async fn lineage(replication: &Replication, started_at: Version) -> Option<Linea
     replication.catch_up(Instant::now() + RETRY_AFTER).await.ok()?;
     let ModeStatus::Member(member) = replication.status().mode else { return None };
     let version = replication.version();
-    let began_at = match (member.snapshot_index, started_at) {
-        // A restored or recovered cluster begins with a snapshot.
+    let id = member.cluster_id?;
+    let began_at = version_in_cluster_id(&id).unwrap_or(match (member.snapshot_index, started_at) {
+        // A cluster that a release before 0.12.0 has restored or recovered begins with a snapshot.
         (0, _) => 0,
-        // A restore skips versions, so the cluster's own says nothing about what it began with.
-        (_, 0) => member.restored_version.unwrap_or(version),
+        (_, 0) => version,
         _ => started_at,
-    };
-    Some(Lineage { id: member.cluster_id?, parent: None, is_restart: false, began_at, version })
+    });
+    Some(Lineage { id, parent: None, is_restart: false, began_at, version })
 }
 
 /// Runs a blocking method of `retention` off the runtime.

@@ -337,6 +337,17 @@ pub(crate) fn version_after_loss(unix_ms: u64) -> Version {
     unix_ms.saturating_mul(1_000)
 }
 
+/// The id of a raft cluster that begins with the data up to `version` of another. Its own versions skip ahead, and so
+/// cannot show which backups have more. The id can: every member stores it before it takes any data.
+pub(crate) fn cluster_id_after_loss(random: &str, version: Version) -> String {
+    format!("{random}-v{version}")
+}
+
+/// The version that [`cluster_id_after_loss`] has put into an id.
+pub(crate) fn version_in_cluster_id(cluster_id: &str) -> Option<Version> {
+    cluster_id.split_once("-v")?.1.parse().ok()
+}
+
 /// A backup that a cluster begins with. The file was read and checked to its end.
 #[derive(Clone, Debug)]
 pub struct Restore {

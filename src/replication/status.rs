@@ -160,8 +160,6 @@ pub struct MemberStatus {
     pub last_applied: u64,
     /// Entries up to here are in a snapshot.
     pub snapshot_index: u64,
-    /// The version of the backup that its cluster began with, if it knows that.
-    pub restored_version: Option<Version>,
     /// SQLite's `synchronous`: the syncs that a commit waits for.
     pub synchronous: &'static str,
     /// 50th percentile of the time for a commit to this node's disk, in microseconds.

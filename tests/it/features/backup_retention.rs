@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use tempfile::{TempDir, tempdir};
 
+use crate::support::command::run_as_admin;
 use crate::support::members::Members;
 use crate::support::processes::{Cluster, Process, until};
 
@@ -182,8 +183,32 @@ fn a_raft_member_that_joins_a_restored_cluster_warns_of_its_newer_backups() {
 
     let elsewhere = tempdir().unwrap();
     members.nodes[0].set("BACKUP_DIR", settings(&elsewhere)[0].1);
+    members.nodes[1].unset("BACKUP_DIR");
+    members.nodes[2].unset("BACKUP_DIR");
     members.lose_all(Some(&restored));
+
+    // No process that has seen the restore is left when a member first looks into the directory.
+    members.kill(&[0, 1, 2]);
+    members.nodes[1].set("BACKUP_DIR", settings(&directory)[0].1);
+    start_all(&mut members, None);
     expect_warning(&members.nodes[1], &[newer]);
+}
+
+#[test]
+fn a_recovered_raft_member_warns_of_the_backups_that_it_had_missed() {
+    let directory = tempdir().unwrap();
+    let mut members = Members::started(3, &settings(&directory));
+    let cluster_id = members.nodes[0].health()["cluster_id"].take();
+    members.kill(&[2]);
+    let missed = save(&members.nodes[members.leader()]);
+    members.kill(&[0, 1]);
+
+    let survivor = members.folder().join("n2");
+    let (survivor, cluster_id) = (survivor.to_str().unwrap(), cluster_id.as_str().unwrap());
+    let recovered = run_as_admin(&["recover", "--data-dir", survivor, "--accept-loss", cluster_id]);
+    assert!(recovered.status.success(), "{recovered:?}");
+    members.restart(&[2]);
+    expect_warning(&members.nodes[2], &[missed]);
 }
 
 /// The leader that began empty records nothing: it is of an earlier release, or dies at once.

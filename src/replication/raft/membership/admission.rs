@@ -128,8 +128,7 @@ impl Admission {
             cluster_id: cluster_id.clone(),
             ..Member::default()
         });
-        let restored_version = self.cluster.peers.status().restored_version;
-        Ok(JoinReply { cluster_id, is_accepted, is_next, leader, stays_learner, restored_version })
+        Ok(JoinReply { cluster_id, is_accepted, is_next, leader, stays_learner })
     }
 
     /// Puts a node into the queue, unless it is there already. Returns false if the queue is full.

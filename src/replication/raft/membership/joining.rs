@@ -277,10 +277,6 @@ async fn request_admission(
         // The node that is asked may have to verify this address with a call of its own first.
         let timeout = cluster.peers.rpc_timeout * 2;
         let reply: JoinReply = cluster.peers.call(&at, PeerPath::RaftJoin, &request, timeout).await?;
-        if reply.restored_version.is_some() {
-            // Before it has the data, and compares that with its backups.
-            cluster.peers.update_status(|status| status.restored_version = reply.restored_version);
-        }
         if cluster.peers.cluster_id().is_none() {
             // On disk before the first message of the cluster is taken.
             let joined = database.join_cluster(&reply.cluster_id).await;

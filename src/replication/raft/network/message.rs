@@ -379,9 +379,6 @@ pub(crate) struct JoinReply {
     pub stays_learner: Option<String>,
     /// The leader, if one is known.
     pub leader: Option<Member>,
-    /// The version of the backup that the cluster was restored from, if the receiver knows it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restored_version: Option<Version>,
 }
 
 #[cfg(test)]

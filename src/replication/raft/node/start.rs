@@ -156,9 +156,6 @@ pub(crate) async fn start(
     let LoadedFolder { database, identity, facts, applier } = loaded;
     let storage_id = identity.storage_id;
     let peers = Arc::new(peers_of(&identity));
-    peers.update_status(|status| {
-        status.restored_version = restore.map(|restore| restore.summary.head.version)
-    });
     let applier = applier.feeding(machine.clone(), peers.current_flag());
 
     let snapshots = applier.snapshots();

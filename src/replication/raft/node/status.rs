@@ -53,7 +53,7 @@ impl MemberShared {
         let is_listed = self.cluster.is_voter(storage_id) || self.cluster.is_replica(storage_id);
         // It rejects requests until its own disk has recorded that.
         let is_joined = cluster_id.is_some() && is_listed && self.cluster.peers.was_member();
-        let MembershipStatus { is_removed, restored_version, .. } = self.cluster.peers.status();
+        let is_removed = self.cluster.peers.status().is_removed;
         let metrics = self.cluster.core.metrics();
         let metrics = metrics.borrow_watched();
         let role = role_in(metrics.state);
@@ -89,7 +89,6 @@ impl MemberShared {
                 commit_index: metrics.local_committed.map_or(0, |committed| committed.index),
                 last_applied: applied.index,
                 snapshot_index: metrics.snapshot.map_or(0, |snapshot| snapshot.index),
-                restored_version,
                 synchronous: self.cluster.settings.member.synchronous.as_str(),
                 commit_p50_us: commit.map(|commit| commit.p50_us),
                 commit_p99_us: commit.map(|commit| commit.p99_us),

@@ -28,7 +28,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::verify::check_snapshot;
 use crate::machine::hash_check::outvoted_at;
-use crate::replication::backup::{Restore, version_after_loss};
+use crate::replication::backup::{Restore, cluster_id_after_loss, version_after_loss, version_in_cluster_id};
 use crate::replication::raft::applier::Applier;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
@@ -59,7 +59,7 @@ pub(crate) struct Founder<'a> {
 /// Restores a backup into an opened folder, if that is configured and has not been done yet. Returns what the database
 /// then holds. Refuses, and changes nothing, if the folder holds other data.
 pub(crate) async fn restore(
-    founder: Founder<'_>,
+    mut founder: Founder<'_>,
     database: &Database,
     identity: Identity,
     facts: Facts,
@@ -138,6 +138,7 @@ pub(crate) async fn restore(
     let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
     applier.begin_with(contents.store, version.max(version_after_loss(now_ms)));
+    founder.member.cluster_id = cluster_id_after_loss(&founder.member.cluster_id, version);
     let founding = write_snapshot(&founder, applier, None, facts.vote, origin).await?;
     database.found(founding.clone()).await.map_err(text)?;
     tracing::info!(
@@ -350,12 +351,15 @@ async fn recover_opened(
             .map_err(refused)?;
     }
     let (mut applier, mut survivor) = read(disk, database, identity, facts).await.map_err(unreadable)?;
-    // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found.
-    survivor.member.cluster_id.clone_from(&old_id);
+    // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found, and has skipped versions.
+    let named = std::mem::replace(&mut survivor.member.cluster_id, old_id.clone());
+    survivor.version = version_in_cluster_id(&named).filter(|_| named != old_id).unwrap_or(survivor.version);
+    survivor.version_committed = survivor.version_committed.min(survivor.version);
     if accept_loss.is_none() {
         return Ok(RecoveryOutcome::Examined(survivor));
     }
-    let cluster_id = format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX));
+    let random = format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX));
+    let cluster_id = cluster_id_after_loss(&random, survivor.version);
     // A read replica becomes a voter: the new cluster has no other.
     let member = Member {
         cluster_id: cluster_id.clone(),
@@ -541,9 +545,13 @@ mod tests {
                 assert!(refused.unwrap_err().contains(OLD), "no node starts on it");
             }
             if interrupted_after > 1 {
-                let (applier, survivor) = read(&Disk::Threads, &database, &identity, &facts).await.unwrap();
+                let read = read(&Disk::Threads, &database, &identity, &facts).await;
+                let (mut applier, survivor) = read.unwrap();
                 let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
-                write_snapshot(&founder(&folder), applier, Some(last), facts.vote, origin).await.unwrap();
+                let mut founder = founder(&folder);
+                founder.member.cluster_id = cluster_id_after_loss("new", survivor.version);
+                applier.skip_versions(version_after_loss(unix_ms()));
+                write_snapshot(&founder, applier, Some(last), facts.vote, origin).await.unwrap();
             }
             database.close();
             drop(database);
@@ -552,6 +560,7 @@ mod tests {
                 panic!("{recovered:?}")
             };
             assert_eq!(survivor.version, 10, "after {interrupted_after} steps");
+            assert_eq!(version_in_cluster_id(&cluster_id), Some(10));
             assert_ne!(cluster_id, OLD);
             check_recovered(&folder, &cluster_id).await;
             let again = recover(folder.path(), Some(OLD)).await.unwrap();
@@ -646,7 +655,7 @@ mod tests {
             } else {
                 let restored = restore(founder(&folder), &database, identity, facts, Some(&wanted)).await;
                 let (identity, facts) = restored.unwrap();
-                assert_eq!(identity.cluster_id.as_deref(), Some("new"));
+                assert_eq!(identity.cluster_id.as_deref(), Some("new-v5"));
                 let refused =
                     restore(founder(&folder), &database, identity.clone(), facts, Some(&other)).await;
                 assert!(refused.unwrap_err().contains("nothing was changed"));

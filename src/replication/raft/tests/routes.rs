@@ -461,7 +461,6 @@ async fn a_node_that_joins_shows_nothing_until_it_has_caught_up() {
             is_next: true,
             leader: None,
             stays_learner: None,
-            restored_version: None,
         };
         (message.path == PeerPath::RaftJoin).then(|| encode(&reply))
     });

@@ -27,7 +27,6 @@ use crate::machine::hash_check::HashCheck;
 use crate::replication::flow::window::RoundTrips;
 use crate::replication::raft::types::settings::Lookup;
 use crate::replication::raft::types::{LogId, StorageId, Vote};
-use crate::store::Version;
 use crate::wire::{Refusal, RefusalReason, Transport, Versions};
 
 /// Senders whose new addresses wait to be verified, at most. Further ones are verified with a later message.
@@ -151,8 +150,6 @@ pub(crate) struct MembershipStatus {
     pub founding: Founding,
     /// A member that has asked this node to join, or has called it while it listened.
     pub invited_by: Option<String>,
-    /// The version of the backup that the cluster began with, if this start has restored it or has joined.
-    pub restored_version: Option<Version>,
     /// The reason why it cannot join yet, as a sentence.
     pub waits_for: Option<String>,
     /// Members that do not answer while it knows no leader, as a sentence.
