@@ -402,15 +402,15 @@ impl RowRecorder {
     }
 
     fn keep(&mut self, OpenRow { row, cycle_us, .. }: OpenRow) {
-        if self.settled.len() >= self.rows_max {
-            self.settled.pop_front();
-            self.cycles_us.pop_front();
-        }
         let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
         self.acks.record(&row);
         let at = self.settled.iter().rposition(|other| other.version < row.version).map_or(0, |at| at + 1);
         self.settled.insert(at, Arc::new(Row { answered_us, ..row }));
         self.cycles_us.insert(at, cycle_us);
+        if self.settled.len() > self.rows_max {
+            self.settled.pop_front();
+            self.cycles_us.pop_front();
+        }
     }
 
     /// The times that acknowledgements took, over all rows that have settled.

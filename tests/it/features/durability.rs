@@ -9,6 +9,10 @@ mod returns;
 mod salvage;
 mod stalls;
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::time::Instant;
+
 use serde_json::{Value, json};
 
 use crate::support::command::{DEADLINE, run_as_admin};
@@ -336,14 +340,24 @@ fn a_trace_has_the_follower_that_restarted_during_its_write() {
 #[test]
 fn a_write_that_waits_for_a_dead_follower_hides_no_later_row() {
     let mut cluster = Cluster::start(2, 1, &[("WRITE_TIMEOUT", "10m"), ("MAX_MISSED_HEARTBEATS", "30")]);
-    let before = cluster.nodes[0].try_write("?quorum=2", "k", 0).ok()["version"].as_u64();
+    cluster.nodes[0].write("?quorum=2", "k", 0);
     let mut client = Client::new(cluster.nodes[0].addr(), DEADLINE);
+    let mut events = TcpStream::connect(cluster.nodes[0].addr()).unwrap();
+    events.write_all(b"GET /api/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    events.set_read_timeout(Some(DEADLINE)).unwrap();
+    let (mut lines, began) = (BufReader::new(events).lines().map(Result::unwrap), Instant::now());
+    let mut next_flight = || {
+        lines.find(|line| line == "event: flight" || began.elapsed() > DEADLINE);
+        let data = lines.find_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+        data.unwrap()["key"].take()
+    };
+    assert_eq!(next_flight(), "k");
 
     cluster.nodes[2].freeze();
-    let writer = std::thread::spawn(move || client.send_text("PUT", "/kv/k?trace=true&quorum=2", Some("1")));
+    let writer = std::thread::spawn(move || client.send_text("PUT", "/kv/waits?quorum=2", Some("1")));
     until("the write waits", || {
-        let version = cluster.nodes[0].get("/read?key=k&consistency=local")?.body["version"].as_u64();
-        if version > before { Ok(()) } else { Err(format!("{version:?}")) }
+        let read = cluster.nodes[0].get("/read?key=waits&consistency=local")?;
+        if read.status == 200 { Ok(()) } else { Err(format!("{read:?}")) }
     });
     cluster.kill(&[2]);
 
@@ -353,10 +367,12 @@ fn a_write_that_waits_for_a_dead_follower_hides_no_later_row() {
         serde_json::from_str(&cluster.nodes[0].text("GET", &path, None).1).map_err(|error| error.to_string())
     });
     assert!(row["answered_us"].is_u64(), "{row}");
+    assert_eq!(next_flight(), "other");
     assert!(!writer.is_finished());
 
     cluster.restart(&[2]);
     assert_eq!(writer.join().unwrap().unwrap().0, 200);
+    assert_eq!(next_flight(), "waits");
 }
 
 /// Keeps out a latency on disk that no `disk` write has shown.

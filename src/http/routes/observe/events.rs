@@ -200,7 +200,7 @@ fn status_event(api: &Api, status: &ClusterView) -> Bytes {
 async fn publish_events(api: Arc<Api>) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut publisher = Publisher { api, id: 0, last: None, totals: None, shown: None };
+    let mut publisher = Publisher { api, id: 0, last: None, totals: None, seen: Vec::new() };
     for poll in 0_u64.. {
         ticks.tick().await;
         {
@@ -227,8 +227,8 @@ struct Publisher {
     id: u64,
     last: Option<Observed>,
     totals: Option<(Instant, Totals)>,
-    /// The last version whose row was shown.
-    shown: Option<u64>,
+    /// The versions of the rows at the last poll, in order. A row may settle after later ones.
+    seen: Vec<u64>,
 }
 
 impl Publisher {
@@ -310,11 +310,11 @@ impl Publisher {
 
     fn show_flights(&mut self) {
         let Ok(recorded) = self.api.replication.rows() else { return };
-        let first = recorded.rows.partition_point(|row| self.shown.is_some_and(|shown| row.version <= shown));
-        let new = &recorded.rows[first..];
+        let seen = std::mem::replace(&mut self.seen, recorded.rows.iter().map(|row| row.version).collect());
+        let new =
+            Vec::from_iter(recorded.rows.iter().filter(|row| seen.binary_search(&row.version).is_err()));
         let Some(newest) = new.last() else { return };
-        let is_first = self.shown.replace(newest.version).is_none();
-        if is_first && new.len() > 1 {
+        if seen.is_empty() && new.len() > 1 {
             // Of what was recorded before anybody looked, the newest is enough.
             return self.send_flight(newest, new.len());
         }
