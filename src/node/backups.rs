@@ -22,7 +22,7 @@ use crate::config::BackupConfig;
 use crate::directory_sync::sync_directory;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
-use crate::replication::backup::{Backup, Backups, LastBackup, Lineage, version_in_cluster_id};
+use crate::replication::backup::{Backup, Backups, LastBackup, Lineage, Skip};
 use crate::replication::status::{ModeStatus, Role};
 use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
@@ -87,7 +87,8 @@ pub(super) async fn run(
         }
         let stale = replication.confirm_fresh(CONFIRM_TIMEOUT).await.err().map(|stale| stale.message);
         let is_confirmed = stale.is_none();
-        match save_fresh(&folder, &room, &replication, &backups, &node_id, newest.as_ref(), stale).await {
+        let known = Known { newest, skip: retention.skip() };
+        match save_fresh(&folder, &room, &replication, &backups, &node_id, &known, stale).await {
             Ok(saved) => {
                 if let Some(Saved { path, version, count }) = saved {
                     tracing::info!(file = %path.display(), version, keys = count, "backup written");
@@ -169,13 +170,15 @@ async fn lineage(replication: &Replication, started_at: Version) -> Option<Linea
     let ModeStatus::Member(member) = replication.status().mode else { return None };
     let version = replication.version();
     let id = member.cluster_id?;
-    let began_at = version_in_cluster_id(&id).unwrap_or(match (member.snapshot_index, started_at) {
+    let skip = Skip::in_cluster_id(&id);
+    let began_at = match (skip, member.snapshot_index, started_at) {
+        (Some(skip), ..) => skip.from,
         // A cluster that a release before 0.12.0 has restored or recovered begins with a snapshot.
-        (0, _) => 0,
-        (_, 0) => version,
+        (_, 0, _) => 0,
+        (.., 0) => version,
         _ => started_at,
-    });
-    Some(Lineage { id, parent: None, is_restart: false, began_at, version })
+    };
+    Some(Lineage { id, parent: None, is_restart: false, began_at, version, skip })
 }
 
 /// Runs a blocking method of `retention` off the runtime.
@@ -187,6 +190,12 @@ async fn update(
     let (result, updated) = spawn_blocking(move || (work(&mut updated), updated)).await?;
     *retention = updated;
     result
+}
+
+/// What a node knows before it writes a backup.
+struct Known {
+    newest: Option<BackupFile>,
+    skip: Option<Skip>,
 }
 
 struct Saved {
@@ -225,45 +234,50 @@ async fn save_fresh(
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
-    newest: Option<&BackupFile>,
+    known: &Known,
     stale: Option<String>,
 ) -> Result<Option<Saved>, String> {
     let Some(stale) = stale else {
-        return save(folder, room, replication, backups, node_id, newest).await;
+        return save(folder, room, replication, backups, node_id, known).await;
     };
     // Without its followers, a leader in quorum mode may have the last copy of its writes.
     if !replication.is_raft()
-        && newest.is_none_or(|newest| newest.head.version < replication.version())
+        && known.newest.as_ref().is_none_or(|newest| newest.head.version < replication.version())
         && let Some(Saved { path, version, .. }) =
-            save(folder, room, replication, backups, node_id, newest).await?
+            save(folder, room, replication, backups, node_id, known).await?
     {
         tracing::warn!(file = %path.display(), version, "backup written without a quorum: it may be stale");
     }
     Err(stale)
 }
 
-/// Writes a backup, unless `newest` holds the same and is sound.
+/// Writes a backup, unless the newest one holds the same and is sound.
 async fn save(
     folder: &Path,
     room: &Room,
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
-    newest: Option<&BackupFile>,
+    known: &Known,
 ) -> Result<Option<Saved>, String> {
     let entered = backups.enter().map_err(|refused| refused.message)?;
     let viewed = replication.view("", backups.limits().preserved_bytes_max()).await;
-    let viewed = viewed.map_err(|refused| refused.message)?;
+    let mut viewed = viewed.map_err(|refused| refused.message)?;
+    // With the version after the skip, it would seem to have more than any backup from before.
+    if let Some(skip) = known.skip.filter(|skip| skip.to == viewed.version) {
+        viewed.version = skip.from;
+    }
     let is_same = |head: &BackupHead| {
         (head.version, head.mode, &head.cluster_id, &head.epoch)
-            == (viewed.view.at(), viewed.mode, &viewed.cluster_id, &viewed.epoch)
+            == (viewed.version, viewed.mode, &viewed.cluster_id, &viewed.epoch)
     };
     // An empty backup must not become the newest file while somebody looks for the one to restore.
     let is_empty_after_loss = viewed.view.store().count() == 0 && !backups.folder_state().lost.is_empty();
     if is_empty_after_loss {
         return Ok(None);
     }
-    let same = newest.filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
+    let same =
+        known.newest.as_ref().filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
     let footprint = viewed.view.store().footprint();
     let store_bytes = (footprint.data + footprint.idempotency) as u64;
     let backup = entered.begin(viewed, node_id);

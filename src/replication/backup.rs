@@ -100,6 +100,8 @@ pub(crate) struct Lineage {
     pub began_at: Version,
     /// The cluster's version now.
     pub version: Version,
+    /// The skip with which this history began, if that is known.
+    pub skip: Option<Skip>,
 }
 
 impl FolderState {
@@ -134,6 +136,8 @@ struct OpenBackup {
 pub(crate) struct Viewed {
     /// The view.
     pub view: Arc<PointInTimeView>,
+    /// The version that the backup names: that of the view, or a lower one with the same data.
+    pub version: Version,
     /// Its mode.
     pub mode: Mode,
     /// Raft mode: the cluster.
@@ -145,7 +149,8 @@ pub(crate) struct Viewed {
 impl Viewed {
     /// A view of a store in quorum mode.
     pub(super) fn of_epoch(view: Arc<PointInTimeView>, epoch: Epoch) -> Viewed {
-        Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }
+        let version = view.at();
+        Viewed { view, version, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }
     }
 }
 
@@ -248,8 +253,8 @@ impl Backups {
 impl Backup {
     /// Begins to read the view, on the node of this name.
     pub(crate) fn begin(mut self, viewed: Viewed, node_id: &str) -> Backup {
-        let Viewed { view, mode, cluster_id, epoch } = viewed;
-        let head = BackupHead { cluster_id, epoch, ..BackupHead::new(mode, view.at(), node_id, unix_ms()) };
+        let Viewed { view, version, mode, cluster_id, epoch } = viewed;
+        let head = BackupHead { cluster_id, epoch, ..BackupHead::new(mode, version, node_id, unix_ms()) };
         self.version = head.version;
         let stream = Stream::new(head, view);
         *self.place.0.lock() = Some(OpenBackup { stream, asked_at: Instant::now() });
@@ -337,15 +342,26 @@ pub(crate) fn version_after_loss(unix_ms: u64) -> Version {
     unix_ms.saturating_mul(1_000)
 }
 
-/// The id of a raft cluster that begins with the data up to `version` of another. Its own versions skip ahead, and so
-/// cannot show which backups have more. The id can: every member stores it before it takes any data.
-pub(crate) fn cluster_id_after_loss(random: &str, version: Version) -> String {
-    format!("{random}-v{version}")
+/// The versions that a restore or a recovery has left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Skip {
+    /// The cluster has begun with the data up to this version.
+    pub from: Version,
+    /// Its version until the first write.
+    pub to: Version,
 }
 
-/// The version that [`cluster_id_after_loss`] has put into an id.
-pub(crate) fn version_in_cluster_id(cluster_id: &str) -> Option<Version> {
-    cluster_id.split_once("-v")?.1.parse().ok()
+impl Skip {
+    /// The id of a raft cluster that begins so. Every member stores the id before it takes any data.
+    pub(crate) fn cluster_id(self, random: &str) -> String {
+        format!("{random}-{}-{}", self.from, self.to)
+    }
+
+    /// The inverse of [`Skip::cluster_id`].
+    pub(crate) fn in_cluster_id(cluster_id: &str) -> Option<Skip> {
+        let (from, to) = cluster_id.split_once('-')?.1.split_once('-')?;
+        Some(Skip { from: from.parse().ok()?, to: to.parse().ok()? })
+    }
 }
 
 /// A backup that a cluster begins with. The file was read and checked to its end.
@@ -421,7 +437,7 @@ mod tests {
 
     fn viewed(store: &Arc<Store>) -> Viewed {
         let view = store.open_view("", store.highest_version(), usize::MAX);
-        Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: None }
+        Viewed { version: view.at(), view, mode: Mode::Quorum, cluster_id: None, epoch: None }
     }
 
     fn store() -> Arc<Store> {

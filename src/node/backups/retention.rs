@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupFile, PART_SUFFIX, list, names};
 use crate::directory_sync::sync_directory;
-use crate::replication::backup::Lineage;
+use crate::replication::backup::{Lineage, Skip};
 use crate::store::Checksum;
 
 /// Hidden, so that scripts that pick the newest file of the directory still find a backup.
@@ -137,6 +137,11 @@ impl Retention {
         held.max_by_key(|file| (self.is_own(file), file.head.version))
     }
 
+    /// The skip with which the cluster's history began.
+    pub(super) fn skip(&self) -> Option<Skip> {
+        self.lineage.skip
+    }
+
     /// Returns true if the cluster is known to descend from this backup.
     fn is_own(&self, file: &BackupFile) -> bool {
         let Record { history, inherited, lost, .. } = &self.record;
@@ -252,7 +257,14 @@ mod tests {
 
     fn lineage(id: &str, parent: Option<&str>, version: u64) -> Lineage {
         let parent = parent.map(str::to_owned);
-        Lineage { id: id.into(), is_restart: parent.is_some(), parent, began_at: version, version }
+        Lineage {
+            id: id.into(),
+            is_restart: parent.is_some(),
+            parent,
+            began_at: version,
+            version,
+            skip: None,
+        }
     }
 
     fn start(directory: &TempDir, lineage: Lineage, restore_from: Option<&Path>) -> Retention {

@@ -186,7 +186,7 @@ fn a_stream_writes_one_version_amid_writes() {
         store.apply(&entry(&format!("k{n:03}"), n, "\"before\""));
     }
     store.apply(&Entry { key: "k007".into(), version: 501, change: Change::DELETE });
-    let mut stream = Stream::new(head(0), store.open_view("", 502, usize::MAX));
+    let mut stream = Stream::new(head(502), store.open_view("", 502, usize::MAX));
     let (mut bytes, mut chunk, mut version) = (Vec::new(), Vec::new(), 502);
     loop {
         let has_more = stream.fill(&mut chunk, 1000).unwrap();

@@ -37,9 +37,8 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// A backup of a view, whose version is the head's.
-    pub(crate) fn new(mut head: BackupHead, view: Arc<PointInTimeView>) -> Stream {
-        head.version = view.at();
+    /// A backup of a view, which has no entry above the head's version.
+    pub(crate) fn new(head: BackupHead, view: Arc<PointInTimeView>) -> Stream {
         let mut lines = Vec::new();
         push_line(&head, &mut lines);
         Stream { view, hasher: Sha256::new(), count: 0, lines, taken: 0, is_done: false }

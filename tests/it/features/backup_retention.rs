@@ -141,6 +141,37 @@ fn check_retention(cluster: &mut impl Failures, directory: &TempDir) {
     expect_warning(leader, &[]);
 }
 
+/// Keeps out the advice to restore a copy of the backup that was just found to be the wrong one.
+fn check_second_restore(cluster: &mut impl Failures, [older, newer]: [PathBuf; 2]) {
+    let leader = cluster.lose_all(Some(&older));
+    expect_warning(leader, std::slice::from_ref(&newer));
+    until("the restored cluster has a backup of its own", || {
+        let backup = &leader.get("/health")?.body["backup"];
+        let file = backup["file"].as_str().map(Path::new);
+        file.filter(|file| *file != older && *file != newer).map(drop).ok_or(backup.to_string())
+    });
+
+    let leader = cluster.lose_all(Some(&newer));
+    save(leader);
+    expect_warning(leader, &[]);
+}
+
+#[test]
+fn a_restored_quorum_cluster_without_writes_leaves_none_to_lose() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&cluster.nodes[0]));
+    check_second_restore(&mut cluster, backups);
+}
+
+#[test]
+fn a_restored_raft_cluster_without_writes_leaves_none_to_lose() {
+    let directory = tempdir().unwrap();
+    let mut members = Members::started(3, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&members.nodes[members.leader()]));
+    check_second_restore(&mut members, backups);
+}
+
 /// A restart of the leader skips versions, so an empty store need not be at version 0.
 #[test]
 fn no_empty_backup_follows_a_loss() {

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::{Core, Leader, LinkHandle, Phase};
 use crate::machine::Beginning;
 use crate::machine::watch::Gap;
+use crate::replication::backup::Skip;
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::{Additions, Plan};
@@ -21,6 +22,8 @@ use crate::wire::{Epoch, Incarnation, Member};
 pub(crate) struct Findings {
     /// The data that the store was made from; `None` at a first start.
     pub adopted: Option<Adopted>,
+    /// `None` unless the start has restored a backup, or accepted a loss.
+    pub skip: Option<Skip>,
     /// The `memory` writes that the start may have missed.
     pub possible_loss: Option<PossibleLoss>,
     /// For each link, the member that the start has found or expects there.

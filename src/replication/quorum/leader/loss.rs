@@ -34,6 +34,7 @@ impl Leader {
             is_restart: found.is_some(),
             began_at,
             version: core.version,
+            skip: core.findings.skip,
         })
     }
 

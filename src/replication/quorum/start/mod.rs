@@ -32,7 +32,7 @@ use crate::machine::hash_check::compare_states;
 use crate::machine::watch::Gap;
 use crate::mode::Durability;
 use crate::observe::REPEATED;
-use crate::replication::backup::version_after_loss;
+use crate::replication::backup::{Skip, version_after_loss};
 use crate::replication::outcome::millis;
 use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::store::backup::Summary;
@@ -320,10 +320,18 @@ impl<'a> Recovery<'a> {
             at: Instant::now(),
         });
 
+        let held = match &self.shared.settings.restore {
+            Some(restore) if is_first_start => Some(restore.summary.head.version),
+            _ => adoption.loss_accepted.then_some(adoption.applied_through),
+        };
+        let skip =
+            |held: Version| Skip { from: held.max(self.shared.store.highest_version()), to: plan.version };
+
         let loss_above = |version| PossibleLoss { from: version + 1, through: plan.version };
         let incarnation_at = |url| self.answers.get(url).map(|response| response.incarnation);
         Findings {
             adopted,
+            skip: held.map(skip),
             possible_loss: adoption.memory_lost_above.map(loss_above),
             members: plan.links.iter().map(|(_, member)| *member).collect(),
             responded: plan.links.iter().map(|(url, _)| incarnation_at(url)).collect(),

@@ -28,7 +28,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::verify::check_snapshot;
 use crate::machine::hash_check::outvoted_at;
-use crate::replication::backup::{Restore, cluster_id_after_loss, version_after_loss, version_in_cluster_id};
+use crate::replication::backup::{Restore, Skip, version_after_loss};
 use crate::replication::raft::applier::Applier;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
@@ -137,8 +137,9 @@ pub(crate) async fn restore(
         founder.disk.work(move || loading.load(now_ms).map_err(std::io::Error::other)).await.map_err(text)?;
     let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
-    applier.begin_with(contents.store, version.max(version_after_loss(now_ms)));
-    founder.member.cluster_id = cluster_id_after_loss(&founder.member.cluster_id, version);
+    let skip = Skip { from: version, to: version.max(version_after_loss(now_ms)) };
+    applier.begin_with(contents.store, skip.to);
+    founder.member.cluster_id = skip.cluster_id(&founder.member.cluster_id);
     let founding = write_snapshot(&founder, applier, None, facts.vote, origin).await?;
     database.found(founding.clone()).await.map_err(text)?;
     tracing::info!(
@@ -353,13 +354,16 @@ async fn recover_opened(
     let (mut applier, mut survivor) = read(disk, database, identity, facts).await.map_err(unreadable)?;
     // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found, and has skipped versions.
     let named = std::mem::replace(&mut survivor.member.cluster_id, old_id.clone());
-    survivor.version = version_in_cluster_id(&named).filter(|_| named != old_id).unwrap_or(survivor.version);
-    survivor.version_committed = survivor.version_committed.min(survivor.version);
+    if let Some(skip) = Skip::in_cluster_id(&named).filter(|_| named != old_id) {
+        (survivor.version, survivor.version_committed) = (skip.from, skip.from);
+    }
     if accept_loss.is_none() {
         return Ok(RecoveryOutcome::Examined(survivor));
     }
-    let random = format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX));
-    let cluster_id = cluster_id_after_loss(&random, survivor.version);
+    // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
+    applier.skip_versions(version_after_loss(unix_ms()));
+    let skip = Skip { from: survivor.version, to: applier.reader().applied().version };
+    let cluster_id = skip.cluster_id(&format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX)));
     // A read replica becomes a voter: the new cluster has no other.
     let member = Member {
         cluster_id: cluster_id.clone(),
@@ -377,8 +381,6 @@ async fn recover_opened(
     let origin = FoundedOn::RecoveredFrom(old_id);
     database.begin_founding(origin.clone()).await.map_err(|error| failed(text(error)))?;
     let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
-    // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
-    applier.skip_versions(version_after_loss(unix_ms()));
     let founding = write_snapshot(&founder, applier, Some(last), facts.vote, origin).await.map_err(failed)?;
     database.found(founding).await.map_err(|error| failed(text(error)))?;
     Ok(RecoveryOutcome::Recovered { survivor, cluster_id })
@@ -549,8 +551,9 @@ mod tests {
                 let (mut applier, survivor) = read.unwrap();
                 let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
                 let mut founder = founder(&folder);
-                founder.member.cluster_id = cluster_id_after_loss("new", survivor.version);
-                applier.skip_versions(version_after_loss(unix_ms()));
+                let skip = Skip { from: survivor.version, to: version_after_loss(unix_ms()) };
+                founder.member.cluster_id = skip.cluster_id("new");
+                applier.skip_versions(skip.to);
                 write_snapshot(&founder, applier, Some(last), facts.vote, origin).await.unwrap();
             }
             database.close();
@@ -560,7 +563,7 @@ mod tests {
                 panic!("{recovered:?}")
             };
             assert_eq!(survivor.version, 10, "after {interrupted_after} steps");
-            assert_eq!(version_in_cluster_id(&cluster_id), Some(10));
+            assert_eq!(Skip::in_cluster_id(&cluster_id).unwrap().from, 10);
             assert_ne!(cluster_id, OLD);
             check_recovered(&folder, &cluster_id).await;
             let again = recover(folder.path(), Some(OLD)).await.unwrap();
@@ -655,7 +658,7 @@ mod tests {
             } else {
                 let restored = restore(founder(&folder), &database, identity, facts, Some(&wanted)).await;
                 let (identity, facts) = restored.unwrap();
-                assert_eq!(identity.cluster_id.as_deref(), Some("new-v5"));
+                assert!(identity.cluster_id.as_ref().unwrap().starts_with("new-5-"), "{identity:?}");
                 let refused =
                     restore(founder(&folder), &database, identity.clone(), facts, Some(&other)).await;
                 assert!(refused.unwrap_err().contains("nothing was changed"));

@@ -162,8 +162,8 @@ pub(super) fn set_aside(
     let GivenUp { epoch, store } = given_up;
     let name = format!("given-up-{epoch}.backup");
     let view = store.open_view("", store.highest_version(), usize::MAX);
-    let head =
-        BackupHead { epoch: Some(epoch.to_string()), ..BackupHead::new(Mode::Quorum, 0, node_id, unix_ms) };
+    let head = BackupHead::new(Mode::Quorum, view.at(), node_id, unix_ms);
+    let head = BackupHead { epoch: Some(epoch.to_string()), ..head };
     let (mut stream, mut file) = (Stream::new(head, view), directory.create(NEW_FILE)?);
     let (mut chunk, mut has_more) = (Vec::new(), true);
     while has_more {
