@@ -268,8 +268,8 @@ async fn save(
         viewed.version = skip.from;
     }
     let is_same = |head: &BackupHead| {
-        (head.version, head.mode, &head.cluster_id, &head.epoch)
-            == (viewed.version, viewed.mode, &viewed.cluster_id, &viewed.epoch)
+        (viewed.version..=viewed.view.at()).contains(&head.version)
+            && (head.mode, &head.cluster_id, &head.epoch) == (viewed.mode, &viewed.cluster_id, &viewed.epoch)
     };
     // An empty backup must not become the newest file while somebody looks for the one to restore.
     let is_empty_after_loss = viewed.view.store().count() == 0 && !backups.folder_state().lost.is_empty();

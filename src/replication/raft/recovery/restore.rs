@@ -361,8 +361,9 @@ async fn recover_opened(
         return Ok(RecoveryOutcome::Examined(survivor));
     }
     // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
-    applier.skip_versions(version_after_loss(unix_ms()));
-    let skip = Skip { from: survivor.version, to: applier.reader().applied().version };
+    let to = applier.reader().applied().version.max(version_after_loss(unix_ms()));
+    applier.skip_versions(to);
+    let skip = Skip { from: survivor.version, to };
     let cluster_id = skip.cluster_id(&format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX)));
     // A read replica becomes a voter: the new cluster has no other.
     let member = Member {
@@ -521,7 +522,9 @@ mod tests {
         assert_eq!(held.meta.last_log_id.map(|last| last.index), facts.last.map(|last| last.index));
         applier.install_snapshot(&held.meta, held.snapshot).await.unwrap();
         // Ten writes were here, and nobody knows how many elsewhere.
-        assert!(applier.reader().applied().version > 1_700_000_000_000_000);
+        let version = applier.reader().applied().version;
+        assert!(version > 1_700_000_000_000_000);
+        assert_eq!(Skip::in_cluster_id(cluster_id), Some(Skip { from: 10, to: version }));
         assert_eq!(applier.reader().store().count(), 10);
         let (_, membership) = applier.applied_state().await.unwrap();
         let members: Vec<_> =
@@ -563,7 +566,6 @@ mod tests {
                 panic!("{recovered:?}")
             };
             assert_eq!(survivor.version, 10, "after {interrupted_after} steps");
-            assert_eq!(Skip::in_cluster_id(&cluster_id).unwrap().from, 10);
             assert_ne!(cluster_id, OLD);
             check_recovered(&folder, &cluster_id).await;
             let again = recover(folder.path(), Some(OLD)).await.unwrap();
