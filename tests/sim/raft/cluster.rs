@@ -1025,8 +1025,8 @@ impl Sim {
             Some(shown) => {
                 let mut inner = self.inner.lock();
                 inner.oracle.glimpsed(asked, least.max(before), shown);
-                // What several members were asked for may be another one's.
-                if quorum.is_none_or(|quorum| quorum < 2) {
+                // What other members were asked for may be theirs. A replica does not count itself.
+                if quorum.is_none_or(|quorum| quorum < 2 && !self.is_replica(nth)) {
                     inner.note_shown(member, key, shown.map_or(0, |(version, _)| version));
                 }
                 drop(inner);
