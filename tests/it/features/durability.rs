@@ -9,6 +9,7 @@ mod returns;
 mod salvage;
 mod stalls;
 
+use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Instant;
@@ -22,6 +23,14 @@ use crate::support::processes::{Client, Cluster, Process, until};
 
 fn data(node: &Process) -> Value {
     node.get("/data").unwrap().body["data"].take()
+}
+
+/// Waits for the prediction row of a write.
+fn settled_row(leader: &Process, version: impl Display) -> Value {
+    let path = format!("/predict/rows?version={version}");
+    until("its row is settled", || {
+        serde_json::from_str(&leader.text("GET", &path, None).1).map_err(|error| error.to_string())
+    })
 }
 
 fn succeeds(args: &[&str]) -> String {
@@ -298,10 +307,7 @@ fn a_traced_disk_write_reports_the_fsyncs_that_it_waited_for() {
             assert!(times_ms.is_sorted(), "{response}");
         }
 
-        let path = format!("/predict/rows?version={}", response["version"]);
-        let row: Value = until("its row is settled", || {
-            serde_json::from_str(&leader.text("GET", &path, None).1).map_err(|error| error.to_string())
-        });
+        let row = settled_row(leader, &response["version"]);
         let followers = row["followers"].as_array().unwrap();
         assert_eq!(row["durability"], durability);
         assert_eq!(followers.iter().filter(|times| times["synced_us"].is_u64()).count(), disks, "{row}");
@@ -329,10 +335,7 @@ fn a_trace_has_the_follower_that_restarted_during_its_write() {
     let response: Value = serde_json::from_str(&writer.join().unwrap()).unwrap();
     let acks = response["acknowledged_by"].as_array().unwrap();
     assert_eq!(acks.iter().filter(|ack| ack["synced_ms"].is_f64()).count(), 2, "{response}");
-    let path = format!("/predict/rows?version={}", response["version"]);
-    let row: Value = until("its row is settled", || {
-        serde_json::from_str(&durable.leader().text("GET", &path, None).1).map_err(|error| error.to_string())
-    });
+    let row = settled_row(durable.leader(), &response["version"]);
     assert!(row["answered_us"].is_u64(), "{row}");
 }
 
@@ -362,10 +365,7 @@ fn a_write_that_waits_for_a_dead_follower_hides_no_later_row() {
     cluster.kill(&[2]);
 
     let later = cluster.nodes[0].write("?trace=true", "other", 2);
-    let path = format!("/predict/rows?version={later}");
-    let row: Value = until("the later row is settled", || {
-        serde_json::from_str(&cluster.nodes[0].text("GET", &path, None).1).map_err(|error| error.to_string())
-    });
+    let row = settled_row(&cluster.nodes[0], later);
     assert!(row["answered_us"].is_u64(), "{row}");
     assert_eq!(next_flight(), "other");
     assert!(!writer.is_finished());
