@@ -7,6 +7,7 @@
 
 mod retention;
 mod room;
+mod starts;
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write};
@@ -87,8 +88,7 @@ pub(super) async fn run(
         }
         let stale = replication.confirm_fresh(CONFIRM_TIMEOUT).await.err().map(|stale| stale.message);
         let is_confirmed = stale.is_none();
-        let known = Known { newest, skip: retention.skip() };
-        match save_fresh(&folder, &room, &replication, &backups, &node_id, &known, stale).await {
+        match save_fresh(&folder, &room, &replication, &backups, &node_id, newest.as_ref(), stale).await {
             Ok(saved) => {
                 if let Some(Saved { path, version, count }) = saved {
                     tracing::info!(file = %path.display(), version, keys = count, "backup written");
@@ -133,21 +133,14 @@ async fn classify(
         if replication.role() == Role::Leader {
             backups.note_newest(files.last().map(|newest| newest.summary(folder)));
         }
-        let mut lineage = loop {
+        let lineage = loop {
             match lineage(replication, started_at).await {
                 Some(lineage) => break lineage,
                 None => sleep(START_INTERVAL).await,
             }
         };
         let (folder, restore_from) = (folder.to_owned(), config.restore_from.clone());
-        let classify = move || {
-            // A restore skips versions, so the node's own says nothing about what the cluster began with.
-            let source = restore_from.as_ref().and_then(|path| read_head(File::open(path).ok()?));
-            if let Some(source) = source.filter(|_| !lineage.is_restart) {
-                lineage.began_at = lineage.began_at.min(source.version);
-            }
-            Retention::new(folder, &files, lineage, restore_from.as_deref())
-        };
+        let classify = move || Retention::new(folder, &files, lineage, restore_from.as_deref());
         io::Result::Ok(spawn_blocking(classify).await?)
     };
     loop {
@@ -178,7 +171,7 @@ async fn lineage(replication: &Replication, started_at: Version) -> Option<Linea
         (.., 0) => version,
         _ => started_at,
     };
-    Some(Lineage { id, parent: None, is_restart: false, began_at, version, skip })
+    Some(Lineage { id, parent: None, is_restart: false, began_at, version, skip: skip.unwrap_or_default() })
 }
 
 /// Runs a blocking method of `retention` off the runtime.
@@ -190,12 +183,6 @@ async fn update(
     let (result, updated) = spawn_blocking(move || (work(&mut updated), updated)).await?;
     *retention = updated;
     result
-}
-
-/// What a node knows before it writes a backup.
-struct Known {
-    newest: Option<BackupFile>,
-    skip: Option<Skip>,
 }
 
 struct Saved {
@@ -234,17 +221,17 @@ async fn save_fresh(
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
-    known: &Known,
+    newest: Option<&BackupFile>,
     stale: Option<String>,
 ) -> Result<Option<Saved>, String> {
     let Some(stale) = stale else {
-        return save(folder, room, replication, backups, node_id, known).await;
+        return save(folder, room, replication, backups, node_id, newest).await;
     };
     // Without its followers, a leader in quorum mode may have the last copy of its writes.
     if !replication.is_raft()
-        && known.newest.as_ref().is_none_or(|newest| newest.head.version < replication.version())
+        && newest.is_none_or(|newest| newest.head.version < replication.version())
         && let Some(Saved { path, version, .. }) =
-            save(folder, room, replication, backups, node_id, known).await?
+            save(folder, room, replication, backups, node_id, newest).await?
     {
         tracing::warn!(file = %path.display(), version, "backup written without a quorum: it may be stale");
     }
@@ -258,17 +245,13 @@ async fn save(
     replication: &Replication,
     backups: &Backups,
     node_id: &str,
-    known: &Known,
+    newest: Option<&BackupFile>,
 ) -> Result<Option<Saved>, String> {
     let entered = backups.enter().map_err(|refused| refused.message)?;
     let viewed = replication.view("", backups.limits().preserved_bytes_max()).await;
-    let mut viewed = viewed.map_err(|refused| refused.message)?;
-    // With the version after the skip, it would seem to have more than any backup from before.
-    if let Some(skip) = known.skip.filter(|skip| skip.to == viewed.version) {
-        viewed.version = skip.from;
-    }
+    let viewed = viewed.map_err(|refused| refused.message)?;
     let is_same = |head: &BackupHead| {
-        (viewed.version..=viewed.view.at()).contains(&head.version)
+        head.version == viewed.view.at()
             && (head.mode, &head.cluster_id, &head.epoch) == (viewed.mode, &viewed.cluster_id, &viewed.epoch)
     };
     // An empty backup must not become the newest file while somebody looks for the one to restore.
@@ -276,8 +259,7 @@ async fn save(
     if is_empty_after_loss {
         return Ok(None);
     }
-    let same =
-        known.newest.as_ref().filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
+    let same = newest.filter(|newest| is_same(&newest.head)).map(|newest| folder.join(&newest.name));
     let footprint = viewed.view.store().footprint();
     let store_bytes = (footprint.data + footprint.idempotency) as u64;
     let backup = entered.begin(viewed, node_id);
@@ -333,17 +315,12 @@ fn write_part(part: &Path, backup: Backup) -> Result<(), String> {
     file.sync_all().map_err(text)
 }
 
-/// Blocks.
-fn read_head(backup: File) -> Option<BackupHead> {
-    Some(BackupReader::open(BufReader::new(backup)).ok()?.head().clone())
-}
-
 /// The backups in the directory whose first line can be read and agrees with their name, oldest first. Blocks.
 fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
     let open = |name: String| {
         let file = File::open(folder.join(&name)).ok()?;
         let modified = file.metadata().ok()?.modified().ok()?;
-        let head = read_head(file)?;
+        let head = BackupReader::open(BufReader::new(file)).ok()?.head().clone();
         // Only the tail has a checksum. With a changed version, a file would be kept in place of newer ones.
         name.ends_with(&format!("-v{}{SUFFIX}", head.version)).then_some(BackupFile { name, head, modified })
     };

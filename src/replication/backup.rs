@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::status::ClusterView;
@@ -100,8 +101,8 @@ pub(crate) struct Lineage {
     pub began_at: Version,
     /// The cluster's version now.
     pub version: Version,
-    /// The skip with which this history began, if that is known.
-    pub skip: Option<Skip>,
+    /// The versions that the start of this history has skipped, as far as they are known.
+    pub skip: Skip,
 }
 
 impl FolderState {
@@ -136,8 +137,6 @@ struct OpenBackup {
 pub(crate) struct Viewed {
     /// The view.
     pub view: Arc<PointInTimeView>,
-    /// The version that the backup names: that of the view, or a lower one with the same data.
-    pub version: Version,
     /// Its mode.
     pub mode: Mode,
     /// Raft mode: the cluster.
@@ -149,8 +148,7 @@ pub(crate) struct Viewed {
 impl Viewed {
     /// A view of a store in quorum mode.
     pub(super) fn of_epoch(view: Arc<PointInTimeView>, epoch: Epoch) -> Viewed {
-        let version = view.at();
-        Viewed { view, version, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }
+        Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: Some(epoch.to_string()) }
     }
 }
 
@@ -253,8 +251,8 @@ impl Backups {
 impl Backup {
     /// Begins to read the view, on the node of this name.
     pub(crate) fn begin(mut self, viewed: Viewed, node_id: &str) -> Backup {
-        let Viewed { view, version, mode, cluster_id, epoch } = viewed;
-        let head = BackupHead { cluster_id, epoch, ..BackupHead::new(mode, version, node_id, unix_ms()) };
+        let Viewed { view, mode, cluster_id, epoch } = viewed;
+        let head = BackupHead { cluster_id, epoch, ..BackupHead::new(mode, view.at(), node_id, unix_ms()) };
         self.version = head.version;
         let stream = Stream::new(head, view);
         *self.place.0.lock() = Some(OpenBackup { stream, asked_at: Instant::now() });
@@ -342,8 +340,8 @@ pub(crate) fn version_after_loss(unix_ms: u64) -> Version {
     unix_ms.saturating_mul(1_000)
 }
 
-/// The versions that a restore or a recovery has left out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The versions that a restore, a recovery or the restart of a quorum-mode leader has left out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Skip {
     /// The cluster has begun with the data up to this version.
     pub from: Version,
@@ -437,7 +435,7 @@ mod tests {
 
     fn viewed(store: &Arc<Store>) -> Viewed {
         let view = store.open_view("", store.highest_version(), usize::MAX);
-        Viewed { version: view.at(), view, mode: Mode::Quorum, cluster_id: None, epoch: None }
+        Viewed { view, mode: Mode::Quorum, cluster_id: None, epoch: None }
     }
 
     fn store() -> Arc<Store> {

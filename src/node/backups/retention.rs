@@ -16,17 +16,18 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::starts::Starts;
 use super::{BackupFile, PART_SUFFIX, list, names};
 use crate::directory_sync::sync_directory;
-use crate::replication::backup::{Lineage, Skip};
-use crate::store::Checksum;
+use crate::replication::backup::Lineage;
+use crate::store::{Checksum, Version};
 
 /// Hidden, so that scripts that pick the newest file of the directory still find a backup.
 const RECORD_NAME: &str = ".quorate-history";
 /// Format 1 has no checksum.
 const RECORD_FORMAT: u32 = 2;
 
-/// What the files themselves do not say. It names only files that exist, and is removed when it names none.
+/// What the files themselves do not say. It names only files that exist, and is removed when it holds nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     format: u32,
@@ -38,6 +39,15 @@ struct Record {
     lost: BTreeSet<String>,
     /// Files that could be pruned if they were not the `RESTORE_FROM` of some node.
     pinned: BTreeSet<String>,
+    /// Those of every history that has used the directory. They decide no pruning, so the checksum leaves them out, and a reader may ignore them.
+    #[serde(rename = "starts_1", default, skip_serializing_if = "Starts::is_empty")]
+    starts: Starts,
+}
+
+impl Record {
+    fn last_write(&self, file: &BackupFile) -> Version {
+        self.starts.last_write(file.history(), file.head.version)
+    }
 }
 
 /// The contents of the file. A changed name in it would let a backup be pruned that must be kept.
@@ -51,7 +61,7 @@ struct CheckedRecord {
 impl CheckedRecord {
     fn new(record: Record) -> io::Result<CheckedRecord> {
         let mut checksum = Checksum::default();
-        checksum.add_bytes(&serde_json::to_vec(&record)?);
+        checksum.add_bytes(&serde_json::to_vec(&Record { starts: Starts::default(), ..record.clone() })?);
         Ok(CheckedRecord { record, checksum: Some(checksum.finish()) })
     }
 }
@@ -74,12 +84,20 @@ impl Retention {
         lineage: Lineage,
         restore_from: Option<&Path>,
     ) -> Retention {
-        let mut record = Record { format: RECORD_FORMAT, history: lineage.id.clone(), ..Record::default() };
+        // `sync` reports a record that cannot be read.
+        let stored = read_record(&directory.join(RECORD_NAME)).ok().flatten().unwrap_or_default();
+        let starts = stored.starts.with(&lineage);
+        let mut record =
+            Record { format: RECORD_FORMAT, history: lineage.id.clone(), starts, ..Record::default() };
         for file in files {
-            let held = if file.history() == lineage.id { lineage.version } else { lineage.began_at };
+            let is_held = if file.history() == lineage.id {
+                file.head.version <= lineage.version
+            } else {
+                record.starts.includes(lineage.began_at, record.last_write(file))
+            };
             if lineage.parent.as_deref() == Some(file.history()) {
                 record.inherited.insert(file.name.clone());
-            } else if file.head.version > held {
+            } else if !is_held {
                 record.lost.insert(file.name.clone());
             }
         }
@@ -101,6 +119,9 @@ impl Retention {
         let record = &mut self.record;
         if let Ok(Some(stored)) = &stored {
             let is_same = stored.history == record.history;
+            if is_same {
+                record.starts = stored.starts.clone().with(&self.lineage);
+            }
             if is_same || self.lineage.parent.as_ref() == Some(&stored.history) {
                 record.inherited.extend(stored.inherited.iter().cloned());
                 record.lost.retain(|name| !stored.inherited.contains(name));
@@ -110,7 +131,8 @@ impl Retention {
                 record.pinned.extend(stored.pinned.iter().cloned());
             }
         }
-        let mut is_empty = true;
+        // The first backup creates the directory.
+        let mut is_empty = record.starts.is_empty() || !self.directory.is_dir();
         for names in [&mut record.inherited, &mut record.lost, &mut record.pinned] {
             names.retain(|name| self.directory.join(name).try_exists().unwrap_or(true));
             is_empty &= names.is_empty();
@@ -134,12 +156,7 @@ impl Retention {
     /// The cluster's newest backup. Until it has one, the newest that it is not behind, such as the one that it was restored from.
     pub(super) fn newest(&self, files: Vec<BackupFile>) -> Option<BackupFile> {
         let held = files.into_iter().filter(|file| !self.record.lost.contains(&file.name));
-        held.max_by_key(|file| (self.is_own(file), file.head.version))
-    }
-
-    /// The skip with which the cluster's history began.
-    pub(super) fn skip(&self) -> Option<Skip> {
-        self.lineage.skip
+        held.max_by_key(|file| (self.is_own(file), self.record.last_write(file)))
     }
 
     /// Returns true if the cluster is known to descend from this backup.
@@ -225,6 +242,7 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::mode::Mode;
+    use crate::replication::backup::Skip;
     use crate::store::backup::{BackupHead, written};
 
     struct TempDir(PathBuf);
@@ -263,7 +281,7 @@ mod tests {
             parent,
             began_at: version,
             version,
-            skip: None,
+            skip: Skip::default(),
         }
     }
 
@@ -358,6 +376,21 @@ mod tests {
         fs::write(&path, format_2).unwrap();
         retention.prune(1).unwrap();
         assert_eq!((versions(&directory), retention.lost()), (vec![1, 3], vec![first]));
+    }
+
+    #[test]
+    fn starts_1_is_read_and_passed_on() {
+        let directory = TempDir::new();
+        let [_, left_out, ..] = [(1, "a", 1), (2, "a", 2), (3, "b", 1_000), (4, "c", 1_100)]
+            .map(|(day, history, version)| add(&directory, day, history, version));
+        let fixture = include_str!("../../../tests/fixtures/formats/history-starts-1.json");
+        fs::write(directory.path().join(RECORD_NAME), fixture).unwrap();
+        for id in ["d", "e"] {
+            assert_eq!(
+                start(&directory, lineage(id, None, 1_000), None).lost(),
+                std::slice::from_ref(&left_out)
+            );
+        }
     }
 
     #[test]

@@ -141,19 +141,51 @@ fn check_retention(cluster: &mut impl Failures, directory: &TempDir) {
     expect_warning(leader, &[]);
 }
 
+/// Waits for the backup that a leader makes of the data that it has begun with.
+fn first_backup(leader: &Process) -> PathBuf {
+    until("the leader has a backup of its own", || {
+        let health = leader.get("/health")?.body;
+        let file = health["backup"]["file"].as_str().map(PathBuf::from);
+        file.filter(|_| health["backup"]["version"] == health["version"]).ok_or(health.to_string())
+    })
+}
+
 /// Keeps out the advice to restore a copy of the backup that was just found to be the wrong one.
 fn check_second_restore(cluster: &mut impl Failures, [older, newer]: [PathBuf; 2]) {
     let leader = cluster.lose_all(Some(&older));
     expect_warning(leader, std::slice::from_ref(&newer));
-    until("the restored cluster has a backup of its own", || {
-        let backup = &leader.get("/health")?.body["backup"];
-        let file = backup["file"].as_str().map(Path::new);
-        file.filter(|file| *file != older && *file != newer).map(drop).ok_or(backup.to_string())
-    });
+    first_backup(leader);
+    first_backup(cluster.lose_leader());
 
     let leader = cluster.lose_all(Some(&newer));
     save(leader);
     expect_warning(leader, &[]);
+}
+
+/// Each of two histories has a write that the other lacks, whichever has the higher versions.
+fn check_branches(cluster: &mut impl Failures, [common, first]: [PathBuf; 2]) {
+    let second = save(cluster.lose_all(Some(&common)));
+    let leader = cluster.lose_all(Some(&first));
+    let copy = first_backup(leader);
+    expect_warning(leader, std::slice::from_ref(&second));
+
+    expect_warning(cluster.lose_all(Some(&second)), &[first, copy]);
+}
+
+#[test]
+fn a_quorum_cluster_warns_of_the_other_branch() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&cluster.nodes[0]));
+    check_branches(&mut cluster, backups);
+}
+
+#[test]
+fn a_raft_cluster_warns_of_the_other_branch() {
+    let directory = tempdir().unwrap();
+    let mut members = Members::started(3, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&members.nodes[members.leader()]));
+    check_branches(&mut members, backups);
 }
 
 #[test]

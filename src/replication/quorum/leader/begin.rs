@@ -22,8 +22,8 @@ use crate::wire::{Epoch, Incarnation, Member};
 pub(crate) struct Findings {
     /// The data that the store was made from; `None` at a first start.
     pub adopted: Option<Adopted>,
-    /// `None` unless the start has restored a backup, or accepted a loss.
-    pub skip: Option<Skip>,
+    /// From the newest data that the start has found or restored, to the version that it continues from.
+    pub skip: Skip,
     /// The `memory` writes that the start may have missed.
     pub possible_loss: Option<PossibleLoss>,
     /// For each link, the member that the start has found or expects there.

@@ -26,7 +26,7 @@ impl Leader {
         let began_at = match found {
             Some(found) if began_empty(found) => 0,
             Some(found) => found.through,
-            None => self.settings.restore.as_ref().map_or(0, |restore| restore.summary.head.version),
+            None => core.findings.skip.from,
         };
         Some(Lineage {
             id: core.epoch.to_string(),

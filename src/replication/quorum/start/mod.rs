@@ -321,17 +321,15 @@ impl<'a> Recovery<'a> {
         });
 
         let held = match &self.shared.settings.restore {
-            Some(restore) if is_first_start => Some(restore.summary.head.version),
-            _ => adoption.loss_accepted.then_some(adoption.applied_through),
+            Some(restore) if is_first_start => restore.summary.head.version,
+            _ => adoption.applied_through,
         };
-        let skip =
-            |held: Version| Skip { from: held.max(self.shared.store.highest_version()), to: plan.version };
 
         let loss_above = |version| PossibleLoss { from: version + 1, through: plan.version };
         let incarnation_at = |url| self.answers.get(url).map(|response| response.incarnation);
         Findings {
             adopted,
-            skip: held.map(skip),
+            skip: Skip { from: held.max(self.shared.store.highest_version()), to: plan.version },
             possible_loss: adoption.memory_lost_above.map(loss_above),
             members: plan.links.iter().map(|(_, member)| *member).collect(),
             responded: plan.links.iter().map(|(url, _)| incarnation_at(url)).collect(),

@@ -242,7 +242,7 @@ impl Raft {
         let peers = &self.0.cluster.peers;
         check_complete(peers)?;
         let view = self.0.reader.open_view(prefix, preserved_bytes_max);
-        Ok(Viewed { version: view.at(), view, mode: Mode::Raft, cluster_id: peers.cluster_id(), epoch: None })
+        Ok(Viewed { view, mode: Mode::Raft, cluster_id: peers.cluster_id(), epoch: None })
     }
 
     /// The wait for the ages from before this member's start.
