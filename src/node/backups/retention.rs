@@ -45,6 +45,12 @@ struct Record {
 }
 
 impl Record {
+    /// Returns true if the history is known to descend from this backup.
+    fn is_own(&self, file: &BackupFile) -> bool {
+        (file.history() == self.history || self.inherited.contains(&file.name))
+            && !self.lost.contains(&file.name)
+    }
+
     fn last_write(&self, file: &BackupFile) -> Version {
         self.starts.last_write(file.history(), file.head.version)
     }
@@ -86,9 +92,16 @@ impl Retention {
     ) -> Retention {
         // `sync` reports a record that cannot be read.
         let stored = read_record(&directory.join(RECORD_NAME)).ok().flatten().unwrap_or_default();
-        let starts = stored.starts.with(&lineage);
-        let mut record =
-            Record { format: RECORD_FORMAT, history: lineage.id.clone(), starts, ..Record::default() };
+        // What a history lacks, its own backups lack too. Versions cannot show that after a total data loss.
+        let sources = Vec::from_iter(files.iter().filter(|file| file.head.version == lineage.began_at));
+        let is_from_stored = !sources.is_empty() && sources.iter().all(|file| stored.is_own(file));
+        let mut record = Record {
+            format: RECORD_FORMAT,
+            history: lineage.id.clone(),
+            lost: if is_from_stored { stored.lost } else { BTreeSet::new() },
+            starts: stored.starts.with(&lineage),
+            ..Record::default()
+        };
         for file in files {
             let is_held = if file.history() == lineage.id {
                 file.head.version <= lineage.version
@@ -156,18 +169,14 @@ impl Retention {
     /// The cluster's newest backup. Until it has one, the newest that it is not behind, such as the one that it was restored from.
     pub(super) fn newest(&self, files: Vec<BackupFile>) -> Option<BackupFile> {
         let held = files.into_iter().filter(|file| !self.record.lost.contains(&file.name));
-        held.max_by_key(|file| (self.is_own(file), self.record.last_write(file)))
-    }
-
-    /// Returns true if the cluster is known to descend from this backup.
-    fn is_own(&self, file: &BackupFile) -> bool {
-        let Record { history, inherited, lost, .. } = &self.record;
-        (file.history() == history || inherited.contains(&file.name)) && !lost.contains(&file.name)
+        held.max_by_key(|file| {
+            (self.record.is_own(file).then_some(file.head.version), self.record.last_write(file))
+        })
     }
 
     /// A backup of version 0 holds nothing, whichever history it is of.
     fn is_prunable(&self, file: &BackupFile) -> bool {
-        self.is_own(file) || file.head.version == 0
+        self.record.is_own(file) || file.head.version == 0
     }
 
     /// Removes all but the cluster's newest backups, and what was left half-written.
@@ -330,6 +339,29 @@ mod tests {
         add(&directory, 3, "d", 400);
         last.prune(1).unwrap();
         assert_eq!((versions(&directory), last.lost()), (vec![1, 400], vec![]));
+    }
+
+    /// Keeps out the same backup at every interval, until it has displaced all others.
+    #[test]
+    fn the_backup_after_a_restart_is_the_newest_whatever_the_clock_or_a_lost_write_says() {
+        for (day, version) in [(9, 7), (1, 8)] {
+            let directory = TempDir::new();
+            add(&directory, day, "a", version);
+            let restart = Lineage { skip: Skip { from: 7, to: 100 }, ..lineage("b", Some("a"), 7) };
+            let retention = start(&directory, restart, None);
+            add(&directory, 2, "b", 100);
+            assert_eq!(retention.newest(list(directory.path()).unwrap()).unwrap().head.version, 100);
+        }
+    }
+
+    #[test]
+    fn a_total_loss_outlasts_the_restore_of_a_later_backup() {
+        let directory = TempDir::new();
+        let before = add(&directory, 1, "a", 2);
+        start(&directory, lineage("empty", None, 0), None);
+        let after = add(&directory, 2, "empty", 3);
+        assert_eq!(start(&directory, lineage("b", None, 3), None).lost(), [before]);
+        assert_eq!(start(&directory, lineage("c", None, 2), None).lost(), [after]);
     }
 
     /// Raft mode: data directories that are put back from old copies keep the cluster's id.
