@@ -206,6 +206,11 @@ impl Link {
             }
         }
 
+        // A link that has ended would never give the node or its directory up again.
+        if self.is_over(&core.phase) {
+            return;
+        }
+
         let twin = core.progress.iter().enumerate().find(|(other, progress)| {
             *other != self.index && progress.incarnation() == Some(reply.incarnation)
         });

@@ -67,6 +67,21 @@ fn a_recovering_leader_uses_the_first_link_to_a_node_whichever_promise_comes_fir
     }
 }
 
+/// Keeps out a follower that is refused for ever, because a link that has ended still claims its node or its directory.
+#[test]
+fn a_promise_that_arrives_after_its_link_has_ended_claims_nothing() {
+    for (start, directory) in [(3, None), (4, Some(incarnation(7)))] {
+        let shared = serving(3, 2, 10);
+        for (index, start) in [(3, 3), (0, start)] {
+            shared.forget(&mut shared.core.lock(), index);
+            let reply = PromiseReply { directory, ..promise(&shared, start) };
+            Link { shared: shared.clone(), index }.promised(&reply);
+        }
+        let progress = &shared.core.lock().progress[0];
+        assert_eq!((progress.incarnation(), progress.problem()), (Some(incarnation(start)), None));
+    }
+}
+
 /// Keeps out: a follower restarted between the answers to two promises, and what its earlier start had acknowledged still counted
 /// for a write that waited.
 #[test]
