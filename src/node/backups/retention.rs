@@ -92,16 +92,9 @@ impl Retention {
     ) -> Retention {
         // `sync` reports a record that cannot be read.
         let stored = read_record(&directory.join(RECORD_NAME)).ok().flatten().unwrap_or_default();
-        // What a history lacks, its own backups lack too. Versions cannot show that after a total data loss.
-        let sources = Vec::from_iter(files.iter().filter(|file| file.head.version == lineage.began_at));
-        let is_from_stored = !sources.is_empty() && sources.iter().all(|file| stored.is_own(file));
-        let mut record = Record {
-            format: RECORD_FORMAT,
-            history: lineage.id.clone(),
-            lost: if is_from_stored { stored.lost } else { BTreeSet::new() },
-            starts: stored.starts.with(&lineage),
-            ..Record::default()
-        };
+        let starts = stored.starts.with(&lineage);
+        let mut record =
+            Record { format: RECORD_FORMAT, history: lineage.id.clone(), starts, ..Record::default() };
         for file in files {
             let is_held = if file.history() == lineage.id {
                 file.head.version <= lineage.version
@@ -352,16 +345,6 @@ mod tests {
             add(&directory, 2, "b", 100);
             assert_eq!(retention.newest(list(directory.path()).unwrap()).unwrap().head.version, 100);
         }
-    }
-
-    #[test]
-    fn a_total_loss_outlasts_the_restore_of_a_later_backup() {
-        let directory = TempDir::new();
-        let before = add(&directory, 1, "a", 2);
-        start(&directory, lineage("empty", None, 0), None);
-        let after = add(&directory, 2, "empty", 3);
-        assert_eq!(start(&directory, lineage("b", None, 3), None).lost(), [before]);
-        assert_eq!(start(&directory, lineage("c", None, 2), None).lost(), [after]);
     }
 
     /// Raft mode: data directories that are put back from old copies keep the cluster's id.
