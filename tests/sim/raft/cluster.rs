@@ -177,6 +177,8 @@ struct Overheard {
     forwarders: Mutex<BTreeMap<Number, BTreeSet<u64>>>,
     /// The terms whose leaders have asked a member to take over.
     transfers: Mutex<BTreeSet<u64>>,
+    /// The terms whose unreachable leaders a voter has agreed to replace.
+    takeovers: Mutex<BTreeSet<u64>>,
 }
 
 /// The part of `POST /raft/write` that has values.
@@ -217,6 +219,15 @@ impl Overheard {
         }
     }
 
+    fn pre_voted(&self, request: &[u8], response: &[u8]) {
+        let request: Message<serde_json::Value> = serde_json::from_slice(request).expect("messages are JSON");
+        let response: serde_json::Value = serde_json::from_slice(response).expect("responses are JSON");
+        if request.body["leadership_transfer"] == true && response["vote_granted"] == true {
+            let next_term = request.body["vote"]["leader_id"]["term"].as_u64().expect("it names a term");
+            self.takeovers.lock().insert(next_term - 1);
+        }
+    }
+
     /// A write goes one hop, not two: only who took it from its client sends it on.
     fn judge(&self) {
         for (value, forwarders) in &*self.forwarders.lock() {
@@ -243,7 +254,10 @@ impl Addressee for Member {
         let is_last_part = path == PeerPath::RaftSnapshot
             && body.windows(14).any(|window| window == b"\"is_last\":true".as_slice());
         async move {
-            let reply = member.raft.handle(path, body).await;
+            let reply = member.raft.handle(path, body.clone()).await;
+            if let (PeerPath::RaftPreVote, Ok(response)) = (path, &reply) {
+                member.overheard.pre_voted(&body, response);
+            }
             if is_last_part && reply.is_ok() {
                 member.overheard.snapshots.fetch_add(1, Ordering::Relaxed);
             }
@@ -1139,6 +1153,7 @@ impl Sim {
             self.cut(a, b);
             self.cut(b, a);
         }
+        let agreed = self.overheard.takeovers.lock().clone();
         self.network.count(if has_leader { "leader cut off" } else { "followers cut off" });
         // An election that was under way may still end: with a candidate's vote for itself, which waits for the disk, maybe
         // behind something else that does.
@@ -1165,8 +1180,10 @@ impl Sim {
         if is_whole {
             self.goes_on(majority, 1).await;
         }
-        // The target of a transfer stands without a pre-vote, once, whenever the request arrives.
-        let transferred = before.filter(|term| self.overheard.transfers.lock().contains(term));
+        // The target of a transfer stands without a pre-vote, once, whenever the request arrives. So does a member whose
+        // takeover was agreed before the cut, after the leader's lease and a random pause.
+        let transferred =
+            before.filter(|term| agreed.contains(term) || self.overheard.transfers.lock().contains(term));
         let term_max = transferred.map(|term| term + 1).or(before);
         assert!(
             (before..=term_max).contains(&term()),
