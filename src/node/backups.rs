@@ -23,9 +23,9 @@ use crate::config::BackupConfig;
 use crate::directory_sync::sync_directory;
 use crate::observe::REPEATED;
 use crate::replication::Replication;
-use crate::replication::backup::{Backup, Backups, LastBackup, Lineage, Skip};
+use crate::replication::ancestry::Lineage;
+use crate::replication::backup::{Backup, Backups, LastBackup};
 use crate::replication::status::{ModeStatus, Role};
-use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
 use crate::tasks::spawn_background_thread;
 use retention::Retention;
@@ -43,7 +43,7 @@ const PREFIX: &str = "quorate-";
 const SUFFIX: &str = ".backup";
 const PART_SUFFIX: &str = ".backup.part";
 
-/// Writes backups until the node stops. `started_at` is the node's version before its first request.
+/// Writes backups until the node stops.
 pub(super) async fn run(
     config: BackupConfig,
     folder: PathBuf,
@@ -51,7 +51,6 @@ pub(super) async fn run(
     replication: Replication,
     backups: Backups,
     node_id: String,
-    started_at: Version,
 ) {
     if replication.is_quorum_follower() {
         return;
@@ -60,7 +59,7 @@ pub(super) async fn run(
     let look_every = CHECK_INTERVAL.min(config.backup_every);
     // When the next one is due, since this node leads.
     let mut due = None;
-    let mut retention = classify(&config, &folder, &replication, &backups, started_at).await;
+    let mut retention = classify(&config, &folder, &replication, &backups).await;
     loop {
         if let Err(error) = update(&mut retention, Retention::sync).await {
             tracing::warn!(target: REPEATED, "BACKUP_DIR={}: {error}", folder.display());
@@ -125,7 +124,6 @@ async fn classify(
     folder: &Path,
     replication: &Replication,
     backups: &Backups,
-    started_at: Version,
 ) -> Retention {
     let attempt = || async move {
         // The files first: a backup that another node writes meanwhile is not ahead of the cluster.
@@ -134,7 +132,7 @@ async fn classify(
             backups.note_newest(files.last().map(|newest| newest.summary(folder)));
         }
         let lineage = loop {
-            match lineage(replication, started_at).await {
+            match lineage(replication).await {
                 Some(lineage) => break lineage,
                 None => sleep(START_INTERVAL).await,
             }
@@ -154,24 +152,14 @@ async fn classify(
 }
 
 /// `None` until the node has the cluster's data.
-async fn lineage(replication: &Replication, started_at: Version) -> Option<Lineage> {
+async fn lineage(replication: &Replication) -> Option<Lineage> {
     if let Replication::Leader(leader) = replication {
         return leader.lineage();
     }
     replication.ready().ok()?;
     replication.catch_up(Instant::now() + RETRY_AFTER).await.ok()?;
     let ModeStatus::Member(member) = replication.status().mode else { return None };
-    let version = replication.version();
-    let id = member.cluster_id?;
-    let skip = Skip::in_cluster_id(&id);
-    let began_at = match (skip, member.snapshot_index, started_at) {
-        (Some(skip), ..) => skip.from,
-        // A cluster that a release before 0.12.0 has restored or recovered begins with a snapshot.
-        (_, 0, _) => 0,
-        (.., 0) => version,
-        _ => started_at,
-    };
-    Some(Lineage { id, parent: None, is_restart: false, began_at, version, skip: skip.unwrap_or_default() })
+    Some(Lineage::of_raft(member.cluster_id?, replication.version()))
 }
 
 /// Runs a blocking method of `retention` off the runtime.
@@ -199,11 +187,6 @@ struct BackupFile {
 }
 
 impl BackupFile {
-    /// The [`Lineage::id`] of the node that wrote it.
-    fn history(&self) -> &str {
-        self.head.cluster_id.as_deref().or(self.head.epoch.as_deref()).unwrap_or_default()
-    }
-
     fn summary(&self, folder: &Path) -> LastBackup {
         LastBackup { file: folder.join(&self.name), version: self.head.version, made_at: self.modified }
     }
@@ -320,7 +303,7 @@ fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
     let open = |name: String| {
         let file = File::open(folder.join(&name)).ok()?;
         let modified = file.metadata().ok()?.modified().ok()?;
-        let head = BackupReader::open(BufReader::new(file)).ok()?.head().clone();
+        let head = read_head(file)?;
         // Only the tail has a checksum. With a changed version, a file would be kept in place of newer ones.
         name.ends_with(&format!("-v{}{SUFFIX}", head.version)).then_some(BackupFile { name, head, modified })
     };
@@ -328,6 +311,11 @@ fn list(folder: &Path) -> io::Result<Vec<BackupFile>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         names => Ok(names?.into_iter().filter_map(open).collect()),
     }
+}
+
+/// Blocks.
+fn read_head(file: File) -> Option<BackupHead> {
+    Some(BackupReader::open(BufReader::new(file)).ok()?.head().clone())
 }
 
 async fn list_async(folder: &Path) -> io::Result<Vec<BackupFile>> {

@@ -16,7 +16,6 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::status::ClusterView;
@@ -86,23 +85,6 @@ pub(crate) struct FolderState {
     pub problem: Option<String>,
     /// Backups with writes that the cluster lacks, oldest first.
     pub lost: Vec<PathBuf>,
-}
-
-/// Where the data of a cluster comes from, as far as a node that has just started knows.
-#[derive(Clone, Debug)]
-pub(crate) struct Lineage {
-    /// What its backups are marked with: the cluster id in raft mode, the epoch in quorum mode.
-    pub id: String,
-    /// Quorum mode: the epoch of which this one has every acknowledged write.
-    pub parent: Option<String>,
-    /// Quorum mode: the data came from followers, so what was lost before is still lost.
-    pub is_restart: bool,
-    /// The version with which this history began, or a later one if that is not known.
-    pub began_at: Version,
-    /// The cluster's version now.
-    pub version: Version,
-    /// The versions that the start of this history has skipped, as far as they are known.
-    pub skip: Skip,
 }
 
 impl FolderState {
@@ -331,35 +313,6 @@ pub(crate) enum BackupCut {
     /// Whoever takes it takes no more.
     #[error("{0}")]
     Taker(#[from] io::Error),
-}
-
-/// The version after which a cluster continues that has lost an unknown number of writes: the time in microseconds. No cluster has had more
-/// writes than that, so no watch position, entity tag or fencing token of the lost history is given out again. It stays below 2^53, and
-/// so exact in every JSON parser, until the year 2255.
-pub(crate) fn version_after_loss(unix_ms: u64) -> Version {
-    unix_ms.saturating_mul(1_000)
-}
-
-/// The versions that a restore, a recovery or the restart of a quorum-mode leader has left out.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Skip {
-    /// The cluster has begun with the data up to this version.
-    pub from: Version,
-    /// Its version until the first write.
-    pub to: Version,
-}
-
-impl Skip {
-    /// The id of a raft cluster that begins so. Every member stores the id before it takes any data.
-    pub(crate) fn cluster_id(self, random: &str) -> String {
-        format!("{random}-{}-{}", self.from, self.to)
-    }
-
-    /// The inverse of [`Skip::cluster_id`].
-    pub(crate) fn in_cluster_id(cluster_id: &str) -> Option<Skip> {
-        let (from, to) = cluster_id.split_once('-')?.1.split_once('-')?;
-        Some(Skip { from: from.parse().ok()?, to: to.parse().ok()? })
-    }
 }
 
 /// A backup that a cluster begins with. The file was read and checked to its end.

@@ -11,6 +11,7 @@
 //! an entry is the [`Machine`]'s. The other modules here are what the modes share: they know no mode, and no mode
 //! knows the other.
 
+pub(crate) mod ancestry;
 pub mod backup;
 pub(crate) mod capacity;
 pub(crate) mod flow;

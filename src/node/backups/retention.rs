@@ -17,17 +17,17 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::starts::Starts;
-use super::{BackupFile, PART_SUFFIX, list, names};
+use super::{BackupFile, PART_SUFFIX, list, names, read_head};
 use crate::directory_sync::sync_directory;
-use crate::replication::backup::Lineage;
-use crate::store::{Checksum, Version};
+use crate::replication::ancestry::{Lineage, Point, Skip};
+use crate::store::Checksum;
 
 /// Hidden, so that scripts that pick the newest file of the directory still find a backup.
 const RECORD_NAME: &str = ".quorate-history";
 /// Format 1 has no checksum.
 const RECORD_FORMAT: u32 = 2;
 
-/// What the files themselves do not say. It names only files that exist, and is removed when it holds nothing.
+/// What the files themselves do not say. It names only files that exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     format: u32,
@@ -40,19 +40,15 @@ struct Record {
     /// Files that could be pruned if they were not the `RESTORE_FROM` of some node.
     pinned: BTreeSet<String>,
     /// Those of every history that has used the directory. They decide no pruning, so the checksum leaves them out, and a reader may ignore them.
-    #[serde(rename = "starts_1", default, skip_serializing_if = "Starts::is_empty")]
+    #[serde(rename = "starts_2", default, skip_serializing_if = "Starts::is_empty")]
     starts: Starts,
 }
 
 impl Record {
     /// Returns true if the history is known to descend from this backup.
     fn is_own(&self, file: &BackupFile) -> bool {
-        (file.history() == self.history || self.inherited.contains(&file.name))
+        (file.head.history() == self.history || self.inherited.contains(&file.name))
             && !self.lost.contains(&file.name)
-    }
-
-    fn last_write(&self, file: &BackupFile) -> Version {
-        self.starts.last_write(file.history(), file.head.version)
     }
 }
 
@@ -87,26 +83,29 @@ impl Retention {
     pub(super) fn new(
         directory: PathBuf,
         files: &[BackupFile],
-        lineage: Lineage,
+        mut lineage: Lineage,
         restore_from: Option<&Path>,
     ) -> Retention {
+        // A node starts with `RESTORE_FROM` only if its cluster has begun with that file.
+        let source = || read_head(fs::File::open(restore_from?).ok()?);
+        lineage.skip = lineage.skip.or_else(|| Some(Skip { from: Point::of(&source()?), to: 0 }));
+
         // `sync` reports a record that cannot be read.
         let stored = read_record(&directory.join(RECORD_NAME)).ok().flatten().unwrap_or_default();
-        let starts = stored.starts.with(&lineage);
+        let mut starts = stored.starts.with(&lineage);
+        starts.forget_old(&files.iter().map(|file| Point::of(&file.head).history).collect());
+
+        let held = Point::new(&lineage.id, lineage.version);
         let mut record =
             Record { format: RECORD_FORMAT, history: lineage.id.clone(), starts, ..Record::default() };
         for file in files {
-            let is_held = if file.history() == lineage.id {
-                file.head.version <= lineage.version
-            } else {
-                record.starts.includes(lineage.began_at, record.last_write(file))
-            };
-            if lineage.parent.as_deref() == Some(file.history()) {
+            if lineage.parent.as_deref() == Some(file.head.history()) {
                 record.inherited.insert(file.name.clone());
-            } else if !is_held {
+            } else if !record.starts.includes(held, Point::of(&file.head)) {
                 record.lost.insert(file.name.clone());
             }
         }
+
         let mut retention = Retention { directory, record, lineage, has_synced: false };
         if let Some(source) = restore_from.and_then(inode) {
             let prunable =
@@ -137,17 +136,15 @@ impl Retention {
                 record.pinned.extend(stored.pinned.iter().cloned());
             }
         }
-        // The first backup creates the directory.
-        let mut is_empty = record.starts.is_empty() || !self.directory.is_dir();
         for names in [&mut record.inherited, &mut record.lost, &mut record.pinned] {
             names.retain(|name| self.directory.join(name).try_exists().unwrap_or(true));
-            is_empty &= names.is_empty();
         }
         match stored? {
             // A later leader has replaced it.
             Some(stored) if self.has_synced && stored.history != record.history => {}
-            Some(_) if is_empty => remove(&path)?,
-            stored if !is_empty && stored.as_ref() != Some(record) => write_record(&self.directory, record)?,
+            // The first backup creates the directory.
+            None if !self.directory.is_dir() => {}
+            stored if stored.as_ref() != Some(record) => write_record(&self.directory, record)?,
             _ => {}
         }
         self.has_synced = true;
@@ -163,7 +160,8 @@ impl Retention {
     pub(super) fn newest(&self, files: Vec<BackupFile>) -> Option<BackupFile> {
         let held = files.into_iter().filter(|file| !self.record.lost.contains(&file.name));
         held.max_by_key(|file| {
-            (self.record.is_own(file).then_some(file.head.version), self.record.last_write(file))
+            let last_write = self.record.starts.last_write(Point::of(&file.head));
+            (self.record.is_own(file).then_some(file.head.version), last_write.version)
         })
     }
 
@@ -244,7 +242,6 @@ fn remove(path: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::mode::Mode;
-    use crate::replication::backup::Skip;
     use crate::store::backup::{BackupHead, written};
 
     struct TempDir(PathBuf);
@@ -276,14 +273,13 @@ mod tests {
     }
 
     fn lineage(id: &str, parent: Option<&str>, version: u64) -> Lineage {
-        let parent = parent.map(str::to_owned);
         Lineage {
             id: id.into(),
-            is_restart: parent.is_some(),
-            parent,
-            began_at: version,
             version,
-            skip: Skip::default(),
+            skip: parent.map(|parent| Skip { from: Point::new(parent, version), to: version }),
+            parent: parent.map(str::to_owned),
+            is_restart: parent.is_some(),
+            parent_began_empty: false,
         }
     }
 
@@ -317,7 +313,7 @@ mod tests {
         start(&directory, lineage("a", None, 10), None).prune(2).unwrap();
         assert_eq!(versions(&directory), [9, 10]);
         assert!(others.iter().chain([&newer]).all(|name| directory.path().join(name).exists()));
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 6);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 7);
     }
 
     #[test]
@@ -340,7 +336,8 @@ mod tests {
         for (day, version) in [(9, 7), (1, 8)] {
             let directory = TempDir::new();
             add(&directory, day, "a", version);
-            let restart = Lineage { skip: Skip { from: 7, to: 100 }, ..lineage("b", Some("a"), 7) };
+            let skip = Some(Skip { from: Point::new("a", 7), to: 100 });
+            let restart = Lineage { skip, ..lineage("b", Some("a"), 100) };
             let retention = start(&directory, restart, None);
             add(&directory, 2, "b", 100);
             assert_eq!(retention.newest(list(directory.path()).unwrap()).unwrap().head.version, 100);
@@ -393,18 +390,27 @@ mod tests {
         assert_eq!((versions(&directory), retention.lost()), (vec![1, 3], vec![first]));
     }
 
+    /// Raft mode: the id of a cluster that a release before 0.12.0 has restored does not name the backup.
     #[test]
-    fn starts_1_is_read_and_passed_on() {
+    fn the_restore_file_shows_what_a_cluster_began_with() {
+        let directory = TempDir::new();
+        let [source, newer] = [1, 2].map(|version| add(&directory, 1, "a", version));
+        let restored = || Lineage::of_raft("b".into(), 1_800_000_000_000_000);
+        assert!(start(&directory, restored(), None).lost().is_empty());
+        assert_eq!(start(&directory, restored(), Some(&source)).lost(), [newer]);
+    }
+
+    #[test]
+    fn starts_2_is_read_and_passed_on() {
         let directory = TempDir::new();
         let [_, left_out, ..] = [(1, "a", 1), (2, "a", 2), (3, "b", 1_000), (4, "c", 1_100)]
             .map(|(day, history, version)| add(&directory, day, history, version));
-        let fixture = include_str!("../../../tests/fixtures/formats/history-starts-1.json");
+        let fixture = include_str!("../../../tests/fixtures/formats/history-starts-2.json");
         fs::write(directory.path().join(RECORD_NAME), fixture).unwrap();
-        for id in ["d", "e"] {
-            assert_eq!(
-                start(&directory, lineage(id, None, 1_000), None).lost(),
-                std::slice::from_ref(&left_out)
-            );
+        for (id, to) in [("d", 2_000), ("e", 3_000)] {
+            let skip = Some(Skip { from: Point::new("c", 1_101), to });
+            let restored = start(&directory, Lineage { skip, ..lineage(id, None, to) }, None);
+            assert_eq!(restored.lost(), std::slice::from_ref(&left_out));
         }
     }
 

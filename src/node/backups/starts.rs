@@ -1,27 +1,26 @@
-//! The starts that have skipped versions, and what they show of a backup. Pure.
+//! The histories that have used a backup directory, and whether one has all writes of another. Pure.
 //!
-//! Two versions alone do not say which has more. A start raises the version without a write, and after a restore or a forced recovery
-//! the cluster lacks the writes in between. Those continue from the clock, so no two of their histories have a version in common.
+//! Two versions alone do not say which has more: a start raises the version without a write, a restore leaves
+//! writes out, and a cluster that begins empty reuses versions. So each history names the write that it began
+//! with, and these links lead back from the cluster's data. Versions decide only where the links end.
+
+use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::replication::backup::{Lineage, Skip};
-use crate::store::Version;
+use crate::replication::ancestry::{History, Lineage, Point, Skip};
 
-/// Restarts that are remembered: a leader may restart without end. Restores and recoveries all are.
-const RESTARTS_MAX: usize = 64;
+/// The starts that are kept although they have no backup: a leader may restart without end.
+const RECENT_STARTS: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Start {
-    /// The [`Lineage::id`].
-    history: String,
-    /// The [`Lineage::parent`], which only a restart has.
-    parent: Option<String>,
-    #[serde(flatten)]
-    skip: Skip,
+    history: History,
+    /// The [`Lineage::skip`], from the last write before it.
+    skip: Option<Skip>,
 }
 
-/// Oldest first.
+/// Oldest first, so a history comes after those that it descends from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Starts(Vec<Start>);
 
@@ -30,42 +29,53 @@ impl Starts {
         self.0.is_empty()
     }
 
-    /// Adds the start of `lineage`, if it is new and has skipped versions.
+    /// Adds what `lineage` shows, unless it is known.
     pub(super) fn with(mut self, lineage: &Lineage) -> Starts {
-        let start = Start { history: lineage.id.clone(), parent: lineage.parent.clone(), skip: lineage.skip };
-        if !self.0.contains(&start) {
-            self.0.push(start);
+        if let Some(parent) = &lineage.parent
+            && lineage.parent_began_empty
+        {
+            self.add(History::of(parent), Some(Skip::default()));
         }
-        // Also what was read from a file: each step back must reach a lower version.
-        self.0.retain(|start| start.skip.from < start.skip.to);
-        let is_restart = |start: &Start| start.parent.is_some();
-        let excess = self.0.iter().filter(|start| is_restart(start)).count().saturating_sub(RESTARTS_MAX);
-        self.0.extract_if(.., |start| is_restart(start)).take(excess).for_each(drop);
+        self.add(History::of(&lineage.id), lineage.skip);
         self
     }
 
-    /// The version of the last write that `history` had at `version`.
-    pub(super) fn last_write(&self, history: &str, mut version: Version) -> Version {
-        let mut history = Some(history);
-        while let Some(start) = self
-            .0
-            .iter()
-            .find(|start| start.skip.to == version && history.is_none_or(|history| history == start.history))
-        {
-            (history, version) = (start.parent.as_deref(), start.skip.from);
+    fn add(&mut self, history: History, skip: Option<Skip>) {
+        let skip = skip.map(|skip| Skip { from: self.last_write(skip.from), ..skip });
+        match self.0.iter_mut().find(|start| start.history == history) {
+            Some(known) => known.skip = known.skip.or(skip),
+            None => self.0.push(Start { history, skip }),
         }
-        version
     }
 
-    /// Returns true if the data of version `held` descends from the write of version `write`.
-    pub(super) fn includes(&self, mut held: Version, write: Version) -> bool {
-        let losses = self.0.iter().filter(|start| start.parent.is_none()).map(|start| start.skip);
-        while let Some(loss) =
-            losses.clone().filter(|loss| write < loss.to && loss.to <= held).max_by_key(|loss| loss.to)
-        {
-            held = loss.from;
+    /// Drops all but the recent starts, and those of the histories that have a backup.
+    pub(super) fn forget_old(&mut self, with_backup: &HashSet<History>) {
+        let old = self.0.len().saturating_sub(RECENT_STARTS);
+        self.0.extract_if(..old, |start| !with_backup.contains(&start.history)).for_each(drop);
+    }
+
+    /// The last write in this data, which is of an earlier history until its own has written.
+    pub(super) fn last_write(&self, data: Point) -> Point {
+        let skip = self.0.iter().find(|start| start.history == data.history).and_then(|start| start.skip);
+        skip.filter(|skip| skip.to == data.version).map_or(data, |skip| skip.from)
+    }
+
+    /// Returns true if `held` has every write of `backup`.
+    pub(super) fn includes(&self, mut held: Point, backup: Point) -> bool {
+        let write = self.last_write(backup);
+
+        let mut oldest_link = self.0.len();
+        for (index, start) in self.0.iter().enumerate().rev() {
+            if start.history == held.history && held.history != write.history {
+                held = start.skip.map_or(held, |skip| skip.from);
+                oldest_link = index;
+            }
         }
-        write <= held
+
+        // What lies beyond the links is unknown, but older than they are.
+        let is_other_branch = held.history != write.history
+            && self.0[oldest_link..].iter().any(|start| start.history == write.history);
+        write.version == 0 || (write.version <= held.version && !is_other_branch)
     }
 }
 
@@ -74,76 +84,101 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::store::Version;
 
-    fn lineage(id: usize, parent: Option<usize>, from: Version, to: Version) -> Lineage {
-        Lineage {
-            id: id.to_string(),
-            parent: parent.map(|parent| parent.to_string()),
-            is_restart: parent.is_some(),
-            began_at: from,
-            version: to,
-            skip: Skip { from, to },
-        }
+    fn begun(id: &str, from: Point, to: Version) -> Lineage {
+        Lineage { id: id.into(), version: to, skip: Some(Skip { from, to }), ..Lineage::default() }
     }
 
     #[derive(Clone, Default)]
     struct State {
-        history: usize,
-        version: Version,
-        writes: BTreeSet<Version>,
+        data: Point,
+        /// The steps in which they were made.
+        writes: BTreeSet<u64>,
+    }
+
+    /// Writes, restarts, restores and starts without data. `check` gets the step, and whether a backup is
+    /// found to be included and is so. The directory sees the starts for which `is_seen` returns true.
+    fn simulate(seed: u64, is_seen: impl Fn(bool) -> bool, check: impl Fn(u64, bool, bool)) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut starts = Starts::default();
+        let mut backups: Vec<State> = Vec::new();
+        let mut now = State::default();
+        let mut is_watched = true;
+
+        for step in 0..40 {
+            let to = match random.u8(..6) {
+                action if action == 0 || backups.is_empty() => {
+                    now = State::default();
+                    Some(0)
+                }
+                1 => Some(now.data.version + 2),
+                2 => {
+                    now = backups[random.usize(..backups.len())].clone();
+                    Some(step * 1_000)
+                }
+                _ => None,
+            };
+            if let Some(to) = to {
+                let lineage = begun(&step.to_string(), now.data, to);
+                is_watched = is_seen(random.bool());
+                if is_watched {
+                    starts = starts.with(&lineage);
+                }
+                now.data = Point::new(&lineage.id, to);
+            }
+            // Without its start, a backup that has no write of its own history cannot be told from one that has.
+            if to.is_none() || !is_watched {
+                now.data.version += 1;
+                now.writes.insert(step);
+            }
+
+            for backup in backups.iter().filter(|_| is_watched) {
+                check(step, starts.includes(now.data, backup.data), backup.writes.is_subset(&now.writes));
+            }
+            backups.push(now.clone());
+        }
     }
 
     #[test]
     fn a_backup_is_included_exactly_if_all_its_writes_are() {
-        for seed in 0..200 {
-            let mut random = fastrand::Rng::with_seed(seed);
-            let (mut starts, mut backups, mut now) =
-                (Starts::default(), vec![State::default()], State::default());
-            for step in 1..40 {
-                let start = match random.u8(..3) {
-                    0 => Some((Some(now.history), now.version + 100)),
-                    1 => {
-                        now = backups[random.usize(..backups.len())].clone();
-                        Some((None, step as Version * 1_000_000))
-                    }
-                    _ => None,
-                };
-                if let Some((parent, to)) = start {
-                    starts = starts.with(&lineage(step, parent, now.version, to));
-                    (now.history, now.version) = (step, to);
-                } else {
-                    now.version += 1;
-                    now.writes.insert(now.version);
-                }
-                for backup in &backups {
-                    let write = starts.last_write(&backup.history.to_string(), backup.version);
-                    let expected = backup.writes.is_subset(&now.writes);
-                    assert_eq!(starts.includes(now.version, write), expected, "seed {seed}, step {step}");
-                }
-                backups.push(now.clone());
-            }
+        for seed in 0..300 {
+            simulate(seed, |_| true, |step, found, is| assert_eq!(found, is, "seed {seed}, step {step}"));
         }
     }
 
-    /// After a total data loss, a write may get the version at which an unrelated leader has restarted.
     #[test]
-    fn a_restart_stands_for_its_own_history_alone() {
-        let starts =
-            Starts::default().with(&lineage(1, Some(0), 2, 102)).with(&lineage(3, Some(2), 102, 202));
-        assert_eq!(
-            [("1", 102), ("2", 102), ("3", 202)].map(|(id, at)| starts.last_write(id, at)),
-            [2, 102, 102]
-        );
+    fn starts_that_the_directory_has_missed_cause_no_false_warning() {
+        for seed in 0..300 {
+            simulate(seed, |coin| coin, |step, found, is| assert!(found || !is, "seed {seed}, step {step}"));
+        }
+    }
+
+    /// A cluster of an earlier release is upgraded, loses all data, gets two writes, and is restored.
+    #[test]
+    fn a_later_history_is_no_ancestor_of_one_whose_beginning_is_unknown() {
+        for skip in [None, Some(Skip { from: Point::new("unseen", 3), to: 3 })] {
+            let starts = Starts::default()
+                .with(&Lineage { id: "a".into(), skip, ..Lineage::default() })
+                .with(&begun("c", Point::default(), 0))
+                .with(&begun("d", Point::new("a", 4), 1_000));
+            let is_included = |id| starts.includes(Point::new("d", 1_000), Point::new(id, 2));
+            assert_eq!(["unseen", "a", "c"].map(is_included), [true, true, false]);
+        }
     }
 
     #[test]
-    fn restarts_do_not_displace_a_restore() {
-        let mut starts = Starts::default().with(&lineage(0, None, 1, 1_000));
-        for id in 1..=100 {
-            let from = 1_000 * id as Version;
-            starts = starts.with(&lineage(id, Some(id - 1), from, from + 1_000));
+    fn restarts_displace_no_start_that_has_a_backup() {
+        let (source, copy) = (Point::new("a", 1), Point::new("copy", 1_000));
+        let mut starts = Starts::default().with(&begun("copy", source, copy.version));
+        let mut now = Point::new("a", 2);
+        for id in 2..300 {
+            let lineage = begun(&id.to_string(), now, id * 1_000);
+            now = Point::new(&lineage.id, lineage.version);
+            starts = starts.with(&lineage);
+            starts.forget_old(&HashSet::from([copy.history]));
+            assert!(starts.includes(now, copy) && !starts.includes(now, Point::new("a", 3)), "{id}");
         }
-        assert_eq!(starts.0.len(), RESTARTS_MAX + 1);
-        assert!(starts.includes(101_000, 1) && !starts.includes(101_000, 2));
+        assert_eq!(starts.0.len(), RECENT_STARTS + 1);
     }
 }

@@ -82,6 +82,11 @@ impl BackupHead {
             program: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }
+
+    /// The id of the history that was saved, in either mode.
+    pub(crate) fn history(&self) -> &str {
+        self.cluster_id.as_deref().or(self.epoch.as_deref()).unwrap_or_default()
+    }
 }
 
 /// The last line.

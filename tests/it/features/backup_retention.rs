@@ -121,18 +121,22 @@ fn check_retention(cluster: &mut impl Failures, directory: &TempDir) {
     let second = rotate(leader, directory, &first);
     expect_warning(leader, &first);
 
-    let mut kept = [first, second.clone()].concat();
+    let mut kept = [&first[..], &second].concat();
     expect_warning(cluster.lose_all(None), &kept);
 
-    // A restore from the newest backup lacks nothing.
+    // A restore of the newest backup still lacks what came before the loss, until the operator moves that away.
+    let archive = directory.path().join("archive");
+    std::fs::create_dir(&archive).unwrap();
     let leader = cluster.lose_all(Some(&second[1]));
+    expect_warning(leader, &first);
+    for file in kept.drain(..first.len()) {
+        std::fs::rename(&file, archive.join(file.file_name().unwrap())).unwrap();
+    }
     let third = rotate(leader, directory, &kept);
     expect_warning(leader, &[]);
     kept.extend_from_slice(&third);
 
-    // A restore from an older one does, until the operator moves the newer one away.
-    let archive = directory.path().join("archive");
-    std::fs::create_dir(&archive).unwrap();
+    // A restore of an older one lacks the newer one.
     let leader = cluster.lose_all(Some(&archive.join("..").join(third[0].file_name().unwrap())));
     expect_warning(leader, &third[1..]);
     rotate(leader, directory, &kept);
@@ -170,6 +174,44 @@ fn check_branches(cluster: &mut impl Failures, [common, first]: [PathBuf; 2]) {
     expect_warning(leader, std::slice::from_ref(&second));
 
     expect_warning(cluster.lose_all(Some(&second)), &[first, copy]);
+}
+
+/// Versions begin anew after a total data loss, so the backup that is left out has the lower one.
+fn check_restore_after_loss(cluster: &mut impl Failures, [_, before]: [PathBuf; 2]) {
+    let after = save(cluster.lose_all(None));
+    expect_warning(cluster.lose_all(Some(&before)), &[after]);
+}
+
+#[test]
+fn a_quorum_cluster_warns_of_what_it_stored_between_a_loss_and_the_restore() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&cluster.nodes[0]));
+    check_restore_after_loss(&mut cluster, backups);
+}
+
+#[test]
+fn a_raft_cluster_warns_of_what_it_stored_between_a_loss_and_the_restore() {
+    let directory = tempdir().unwrap();
+    let mut members = Members::started(3, &settings(&directory));
+    let backups = [(); 2].map(|()| save(&members.nodes[members.leader()]));
+    check_restore_after_loss(&mut members, backups);
+}
+
+#[test]
+fn a_restore_that_the_directory_has_not_seen_causes_no_false_warning() {
+    let [directory, elsewhere] = [(); 2].map(|()| tempdir().unwrap());
+    let mut cluster = Cluster::start(2, 2, &settings(&directory));
+    let [older, newer] = [(); 2].map(|()| save(&cluster.nodes[0]));
+    expect_warning(cluster.lose_all(Some(&older)), std::slice::from_ref(&newer));
+
+    cluster.nodes[0].set("BACKUP_DIR", settings(&elsewhere)[0].1);
+    let newest = save(cluster.lose_all(Some(&newer)));
+
+    cluster.nodes[0].set("BACKUP_DIR", settings(&directory)[0].1);
+    let leader = cluster.lose_all(Some(&newest));
+    save(leader);
+    expect_warning(leader, &[]);
 }
 
 #[test]

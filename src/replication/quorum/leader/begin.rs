@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Core, Leader, LinkHandle, Phase};
 use crate::machine::Beginning;
 use crate::machine::watch::Gap;
-use crate::replication::backup::Skip;
+use crate::replication::ancestry::Skip;
 use crate::replication::quorum::backlog::Backlog;
 use crate::replication::quorum::progress::Progress;
 use crate::replication::quorum::recovery::{Additions, Plan};

@@ -1,9 +1,9 @@
 //! The answers and followers that a starting leader waits for, and how an operator lets it go on without them.
 
-use super::{Adopted, Core, Leader, Phase};
+use super::{Core, Leader, Phase};
 use crate::address::PeerUrl;
 use crate::reason::{Reason, Unavailable};
-use crate::replication::backup::Lineage;
+use crate::replication::ancestry::Lineage;
 use crate::replication::quorum::record::Shortfall;
 use crate::replication::quorum::recovery::{QuorumRequirement, Wait};
 use crate::replication::status::Obstacle;
@@ -18,23 +18,15 @@ impl Leader {
         let found = core.findings.adopted.filter(|adopted| adopted.data_epoch != Epoch::ZERO);
         let parent = found.map(|found| found.data_epoch).filter(|epoch| core.accepted_loss != Some(*epoch));
         // Every restart skips `MAX_TAIL` versions, so an epoch with fewer was the first of its history.
-        let began_empty = |found: Adopted| {
-            parent.is_some()
-                && core.record.membership().restored_from.is_none()
-                && found.through < found.max_tail
-        };
-        let began_at = match found {
-            Some(found) if began_empty(found) => 0,
-            Some(found) => found.through,
-            None => core.findings.skip.from,
-        };
+        let began_empty = found.is_some_and(|found| found.through < found.max_tail)
+            && core.record.membership().restored_from.is_none();
         Some(Lineage {
             id: core.epoch.to_string(),
+            version: core.version,
+            skip: Some(core.findings.skip),
             parent: parent.map(|epoch| epoch.to_string()),
             is_restart: found.is_some(),
-            began_at,
-            version: core.version,
-            skip: core.findings.skip,
+            parent_began_empty: parent.is_some() && began_empty,
         })
     }
 

@@ -6,7 +6,7 @@ use super::claim::{Answers, PromiseResponse};
 use super::decide::Adoption;
 use super::members::{Seat, seats};
 use crate::address::PeerUrl;
-use crate::replication::backup::version_after_loss;
+use crate::replication::ancestry::version_after_loss;
 use crate::store::Version;
 use crate::wire::{DiskTerms, Epoch, Member, Membership, Origin, Roster};
 

@@ -32,7 +32,7 @@ use crate::machine::hash_check::compare_states;
 use crate::machine::watch::Gap;
 use crate::mode::Durability;
 use crate::observe::REPEATED;
-use crate::replication::backup::{Skip, version_after_loss};
+use crate::replication::ancestry::{Point, Skip, version_after_loss};
 use crate::replication::outcome::millis;
 use crate::replication::quorum::{Environment, LeaderSettings};
 use crate::store::backup::Summary;
@@ -310,6 +310,21 @@ impl<'a> Recovery<'a> {
         Plan::new(&self.settings, self.epoch, adoption, &self.answers, (self.shared.env.unix_ms)())
     }
 
+    /// The data in the filled store.
+    fn source(&self, adoption: &Adoption) -> Point {
+        if adoption.base.is_none() {
+            let restore = self.shared.settings.restore.as_ref();
+            return restore.map(|restore| Point::of(&restore.summary.head)).unwrap_or_default();
+        }
+
+        // After a forced recovery, acknowledged writes may be missing below the highest version.
+        let mut version = adoption.applied_through;
+        if !adoption.loss_accepted {
+            version = version.max(self.shared.store.highest_version());
+        }
+        Point::new(&adoption.data_epoch.to_string(), version)
+    }
+
     fn findings(&self, plan: &Plan, adoption: &Adoption) -> Findings {
         let additions = Additions::new(adoption, &self.answers, &self.shared.store, plan.version);
         let is_first_start = adoption.base.is_none() && !adoption.loss_accepted;
@@ -320,16 +335,11 @@ impl<'a> Recovery<'a> {
             at: Instant::now(),
         });
 
-        let held = match &self.shared.settings.restore {
-            Some(restore) if is_first_start => restore.summary.head.version,
-            _ => adoption.applied_through,
-        };
-
         let loss_above = |version| PossibleLoss { from: version + 1, through: plan.version };
         let incarnation_at = |url| self.answers.get(url).map(|response| response.incarnation);
         Findings {
             adopted,
-            skip: Skip { from: held.max(self.shared.store.highest_version()), to: plan.version },
+            skip: Skip { from: self.source(adoption), to: plan.version },
             possible_loss: adoption.memory_lost_above.map(loss_above),
             members: plan.links.iter().map(|(_, member)| *member).collect(),
             responded: plan.links.iter().map(|(url, _)| incarnation_at(url)).collect(),

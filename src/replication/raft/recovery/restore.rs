@@ -28,7 +28,8 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::verify::check_snapshot;
 use crate::machine::hash_check::outvoted_at;
-use crate::replication::backup::{Restore, Skip, version_after_loss};
+use crate::replication::ancestry::{Point, Skip, version_after_loss};
+use crate::replication::backup::Restore;
 use crate::replication::raft::applier::Applier;
 use crate::replication::raft::snapshot;
 use crate::replication::raft::snapshot::SnapshotStore;
@@ -137,7 +138,7 @@ pub(crate) async fn restore(
         founder.disk.work(move || loading.load(now_ms).map_err(std::io::Error::other)).await.map_err(text)?;
     let mut applier = Applier::new(&founder.directory, founder.disk.clone()).map_err(text)?;
     let (version, keys) = (contents.summary.head.version, contents.summary.count);
-    let skip = Skip { from: version, to: version.max(version_after_loss(now_ms)) };
+    let skip = Skip { from: Point::of(&contents.summary.head), to: version.max(version_after_loss(now_ms)) };
     applier.begin_with(contents.store, skip.to);
     founder.member.cluster_id = skip.cluster_id(&founder.member.cluster_id);
     let founding = write_snapshot(&founder, applier, None, facts.vote, origin).await?;
@@ -355,7 +356,7 @@ async fn recover_opened(
     // If an earlier attempt was interrupted, its snapshot names the cluster that it was about to found, and has skipped versions.
     let named = std::mem::replace(&mut survivor.member.cluster_id, old_id.clone());
     if let Some(skip) = Skip::in_cluster_id(&named).filter(|_| named != old_id) {
-        (survivor.version, survivor.version_committed) = (skip.from, skip.from);
+        (survivor.version, survivor.version_committed) = (skip.from.version, skip.from.version);
     }
     if accept_loss.is_none() {
         return Ok(RecoveryOutcome::Examined(survivor));
@@ -363,7 +364,7 @@ async fn recover_opened(
     // The lost members may have given versions above this one's, and clients may remember them, as fencing tokens for example.
     let to = applier.reader().applied().version.max(version_after_loss(unix_ms()));
     applier.skip_versions(to);
-    let skip = Skip { from: survivor.version, to };
+    let skip = Skip { from: Point::new(&old_id, survivor.version), to };
     let cluster_id = skip.cluster_id(&format!("{:016x}", fastrand::u64(1..STORAGE_ID_MAX)));
     // A read replica becomes a voter: the new cluster has no other.
     let member = Member {
@@ -524,7 +525,7 @@ mod tests {
         // Ten writes were here, and nobody knows how many elsewhere.
         let version = applier.reader().applied().version;
         assert!(version > 1_700_000_000_000_000);
-        assert_eq!(Skip::in_cluster_id(cluster_id), Some(Skip { from: 10, to: version }));
+        assert_eq!(Skip::in_cluster_id(cluster_id), Some(Skip { from: Point::new(OLD, 10), to: version }));
         assert_eq!(applier.reader().store().count(), 10);
         let (_, membership) = applier.applied_state().await.unwrap();
         let members: Vec<_> =
@@ -554,7 +555,8 @@ mod tests {
                 let (mut applier, survivor) = read.unwrap();
                 let last = LogId::new_term_index(survivor.last.term, survivor.last.index);
                 let mut founder = founder(&folder);
-                let skip = Skip { from: survivor.version, to: version_after_loss(unix_ms()) };
+                let skip =
+                    Skip { from: Point::new(OLD, survivor.version), to: version_after_loss(unix_ms()) };
                 founder.member.cluster_id = skip.cluster_id("new");
                 applier.skip_versions(skip.to);
                 write_snapshot(&founder, applier, Some(last), facts.vote, origin).await.unwrap();
