@@ -380,6 +380,7 @@ fn the_leader_writes_backups_by_the_clock() {
         let Ok(files) = std::fs::read_dir(&saved) else { return Vec::new() };
         let mut names: Vec<String> =
             files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
+        names.retain(|name| !name.starts_with(".quorate-history"));
         names.sort();
         names
     };

@@ -662,7 +662,8 @@ mod tests {
             } else {
                 let restored = restore(founder(&folder), &database, identity, facts, Some(&wanted)).await;
                 let (identity, facts) = restored.unwrap();
-                assert!(identity.cluster_id.as_ref().unwrap().starts_with("new-5-"), "{identity:?}");
+                let skip = Skip::in_cluster_id(identity.cluster_id.as_ref().unwrap()).unwrap();
+                assert_eq!(skip.from, Point::of(&wanted.summary.head));
                 let refused =
                     restore(founder(&folder), &database, identity.clone(), facts, Some(&other)).await;
                 assert!(refused.unwrap_err().contains("nothing was changed"));
