@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::starts::Starts;
 use super::{BackupFile, PART_SUFFIX, list, names, read_head};
 use crate::directory_sync::sync_directory;
-use crate::replication::ancestry::{Lineage, Point, Skip};
+use crate::replication::ancestry::{History, Lineage, Point, Skip};
 use crate::store::Checksum;
 
 /// Hidden, so that scripts that pick the newest file of the directory still find a backup.
@@ -90,10 +90,14 @@ impl Retention {
         let source = || read_head(fs::File::open(restore_from?).ok()?);
         lineage.skip = lineage.skip.or_else(|| Some(Skip { from: Point::of(&source()?), to: 0 }));
 
+        // A member that has never led must record the starts too. Its first backup reports a failure.
+        let _ = fs::create_dir_all(&directory);
+
         // `sync` reports a record that cannot be read.
         let stored = read_record(&directory.join(RECORD_NAME)).ok().flatten().unwrap_or_default();
-        let mut starts = stored.starts.with(&lineage);
-        starts.forget_old(&files.iter().map(|file| Point::of(&file.head).history).collect());
+        let mut histories = Vec::from_iter(files.iter().map(|file| History::of(file.head.history())));
+        histories.dedup();
+        let starts = stored.starts.with_backups(&histories).with(&lineage);
 
         let held = Point::new(&lineage.id, lineage.version);
         let mut record =
@@ -142,7 +146,7 @@ impl Retention {
         match stored? {
             // A later leader has replaced it.
             Some(stored) if self.has_synced && stored.history != record.history => {}
-            // The first backup creates the directory.
+            // The next backup creates the directory again.
             None if !self.directory.is_dir() => {}
             stored if stored.as_ref() != Some(record) => write_record(&self.directory, record)?,
             _ => {}
@@ -398,6 +402,35 @@ mod tests {
         let restored = || Lineage::of_raft("b".into(), 1_800_000_000_000_000);
         assert!(start(&directory, restored(), None).lost().is_empty());
         assert_eq!(start(&directory, restored(), Some(&source)).lost(), [newer]);
+    }
+
+    /// Keeps out a false warning: the ancestor is first seen to run after its descendant, from old directories.
+    #[test]
+    fn backups_show_which_history_is_older() {
+        let directory = TempDir::new();
+        let restored_at = 1_800_000_000_000_000;
+        add(&directory, 1, "a", 2);
+        let newest = add(&directory, 2, "b", restored_at);
+        start(&directory, Lineage::of_raft("b".into(), restored_at), None);
+        assert_eq!(start(&directory, Lineage::of_raft("a".into(), 2), None).lost(), [newest]);
+
+        let skip = Skip { from: Point::new("b", restored_at), to: restored_at + 1 };
+        assert!(start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to), None).lost().is_empty());
+    }
+
+    #[test]
+    fn a_member_without_backups_records_its_start() {
+        let directory = TempDir::new();
+        fs::remove_dir(directory.path()).unwrap();
+        start(&directory, Lineage::of_raft("a".into(), 0), None);
+        start(&directory, Lineage::of_raft("b".into(), 0), None);
+        let left_out = add(&directory, 1, "b", 1);
+
+        let skip = Skip { from: Point::new("a", 3), to: 1_000 };
+        assert_eq!(
+            start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to), None).lost(),
+            [left_out]
+        );
     }
 
     #[test]

@@ -4,8 +4,6 @@
 //! writes out, and a cluster that begins empty reuses versions. So each history names the write that it began
 //! with, and these links lead back from the cluster's data. Versions decide only where the links end.
 
-use std::collections::HashSet;
-
 use serde::{Deserialize, Serialize};
 
 use crate::replication::ancestry::{History, Lineage, Point, Skip};
@@ -16,11 +14,11 @@ const RECENT_STARTS: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Start {
     history: History,
-    /// The [`Lineage::skip`], from the last write before it.
+    /// The [`Lineage::skip`], from the last write before it. `None` if only backups show the history.
     skip: Option<Skip>,
 }
 
-/// Oldest first, so a history comes after those that it descends from.
+/// In the order in which the directory has seen them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Starts(Vec<Start>);
 
@@ -48,10 +46,15 @@ impl Starts {
         }
     }
 
-    /// Drops all but the recent starts, and those of the histories that have a backup.
-    pub(super) fn forget_old(&mut self, with_backup: &HashSet<History>) {
+    /// Adds the histories that have a backup, oldest first, and drops the others unless they are recent.
+    pub(super) fn with_backups(mut self, histories: &[History]) -> Starts {
+        for history in histories {
+            self.add(*history, None);
+        }
+
         let old = self.0.len().saturating_sub(RECENT_STARTS);
-        self.0.extract_if(..old, |start| !with_backup.contains(&start.history)).for_each(drop);
+        self.0.extract_if(..old, |start| !histories.contains(&start.history)).for_each(drop);
+        self
     }
 
     /// The last write in this data, which is of an earlier history until its own has written.
@@ -72,9 +75,11 @@ impl Starts {
             }
         }
 
-        // What lies beyond the links is unknown, but older than they are.
-        let is_other_branch = held.history != write.history
-            && self.0[oldest_link..].iter().any(|start| start.history == write.history);
+        // What lies beyond the links is unknown, but has not begun after them. A backup alone shows no such
+        // order, because it may have been copied in at any time.
+        let mut later = self.0[oldest_link..].iter().filter(|start| start.skip.is_some());
+        let is_other_branch =
+            held.history != write.history && later.any(|start| start.history == write.history);
         write.version == 0 || (write.version <= held.version && !is_other_branch)
     }
 }
@@ -123,7 +128,8 @@ mod tests {
                 let lineage = begun(&step.to_string(), now.data, to);
                 is_watched = is_seen(random.bool());
                 if is_watched {
-                    starts = starts.with(&lineage);
+                    let present = backups.iter().map(|backup| backup.data.history).filter(|_| random.bool());
+                    starts = starts.with_backups(&Vec::from_iter(present)).with(&lineage);
                 }
                 now.data = Point::new(&lineage.id, to);
             }
@@ -154,17 +160,16 @@ mod tests {
         }
     }
 
-    /// A cluster of an earlier release is upgraded, loses all data, gets two writes, and is restored.
+    /// A cluster of an earlier release loses all data. Its successor gets two writes, and is replaced by a restore.
     #[test]
     fn a_later_history_is_no_ancestor_of_one_whose_beginning_is_unknown() {
-        for skip in [None, Some(Skip { from: Point::new("unseen", 3), to: 3 })] {
-            let starts = Starts::default()
-                .with(&Lineage { id: "a".into(), skip, ..Lineage::default() })
-                .with(&begun("c", Point::default(), 0))
-                .with(&begun("d", Point::new("a", 4), 1_000));
-            let is_included = |id| starts.includes(Point::new("d", 1_000), Point::new(id, 2));
-            assert_eq!(["unseen", "a", "c"].map(is_included), [true, true, false]);
-        }
+        let starts = Starts::default()
+            .with_backups(&[History::of("a")])
+            .with(&begun("c", Point::default(), 0))
+            .with_backups(&[History::of("copied in")])
+            .with(&begun("d", Point::new("a", 4), 1_000));
+        let is_included = |id| starts.includes(Point::new("d", 1_000), Point::new(id, 2));
+        assert_eq!(["copied in", "a", "c"].map(is_included), [true, true, false]);
     }
 
     #[test]
@@ -175,10 +180,9 @@ mod tests {
         for id in 2..300 {
             let lineage = begun(&id.to_string(), now, id * 1_000);
             now = Point::new(&lineage.id, lineage.version);
-            starts = starts.with(&lineage);
-            starts.forget_old(&HashSet::from([copy.history]));
+            starts = starts.with_backups(&[copy.history]).with(&lineage);
             assert!(starts.includes(now, copy) && !starts.includes(now, Point::new("a", 3)), "{id}");
         }
-        assert_eq!(starts.0.len(), RECENT_STARTS + 1);
+        assert_eq!(starts.0.len(), RECENT_STARTS + 2);
     }
 }

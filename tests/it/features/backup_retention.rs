@@ -332,6 +332,22 @@ fn a_loss_is_noticed_by_the_next_leader() {
     expect_warning(cluster.lose_leader(), &lost);
 }
 
+/// The versions of the second epoch are as low as those of a cluster that has just begun.
+#[test]
+fn a_higher_max_tail_is_not_taken_for_a_loss() {
+    let directory = tempdir().unwrap();
+    let mut cluster = Cluster::start(2, 2, &[&settings(&directory)[..], &[("MAX_TAIL", "1000")]].concat());
+    save(&cluster.nodes[0]);
+    cluster.nodes[0].unset("BACKUP_DIR");
+    cluster.nodes[0].unset("MAX_TAIL");
+    cluster.lose_leader().wait_ready();
+
+    cluster.nodes[0].set("BACKUP_DIR", settings(&directory)[0].1);
+    let leader = cluster.lose_leader();
+    save(leader);
+    expect_warning(leader, &[]);
+}
+
 #[test]
 fn backups_outlive_an_accepted_loss() {
     let directory = tempdir().unwrap();

@@ -50,8 +50,6 @@ pub(crate) struct Adopted {
     pub data_epoch: Epoch,
     /// It has every version up to this one.
     pub through: Version,
-    /// The `MAX_TAIL` of that epoch.
-    pub max_tail: u64,
     /// The time at which it was found.
     pub at: Instant,
 }

@@ -17,16 +17,16 @@ impl Leader {
         self.check_serving(&core).ok()?;
         let found = core.findings.adopted.filter(|adopted| adopted.data_epoch != Epoch::ZERO);
         let parent = found.map(|found| found.data_epoch).filter(|epoch| core.accepted_loss != Some(*epoch));
-        // Every restart skips `MAX_TAIL` versions, so an epoch with fewer was the first of its history.
-        let began_empty = found.is_some_and(|found| found.through < found.max_tail)
-            && core.record.membership().restored_from.is_none();
+        // A cluster's id is the incarnation of its first leader.
+        let is_first = |epoch: Epoch| core.record.origin().cluster == Some(epoch.leader);
+        let is_restored = core.record.membership().restored_from.is_some();
         Some(Lineage {
             id: core.epoch.to_string(),
             version: core.version,
             skip: Some(core.findings.skip),
             parent: parent.map(|epoch| epoch.to_string()),
             is_restart: found.is_some(),
-            parent_began_empty: parent.is_some() && began_empty,
+            parent_began_empty: parent.is_some_and(is_first) && !is_restored,
         })
     }
 

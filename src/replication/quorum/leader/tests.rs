@@ -583,13 +583,13 @@ fn earlier_followers_that_are_gone_can_be_given_up() {
         let mut core = shared.core.lock();
         let requirements = [3, 2].map(|needed| QuorumRequirement { links: vec![0, 1, 2], needed }).into();
         recover_from_w_3(&mut core, requirements);
-        core.findings.adopted = Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() });
+        core.findings.adopted = Some(Adopted { data_epoch, through: 0, at: Instant::now() });
         core.progress[2].restarted();
         core.progress[2].went_down();
     }
     assert_eq!(shared.waits_for(&shared.core.lock()), None, "it may still come");
     shared.core.lock().findings.adopted =
-        Some(Adopted { data_epoch, through: 0, max_tail: 100, at: Instant::now() - Duration::from_secs(1) });
+        Some(Adopted { data_epoch, through: 0, at: Instant::now() - Duration::from_secs(1) });
     let wait = shared.waits_for(&shared.core.lock()).unwrap();
     assert_eq!((wait.data_epoch, wait.missing), (data_epoch, vec![url(2)]));
     assert!(shared.accept_loss(Epoch { number: 8, ..data_epoch }).is_err(), "another one");

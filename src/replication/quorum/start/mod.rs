@@ -331,7 +331,6 @@ impl<'a> Recovery<'a> {
         let adopted = (!is_first_start).then(|| Adopted {
             data_epoch: adoption.data_epoch,
             through: adoption.applied_through,
-            max_tail: adoption.max_tail,
             at: Instant::now(),
         });
 
