@@ -120,8 +120,15 @@ impl Node {
         let BackupConfig { backups_max, backup_buffer_bytes, .. } = backup;
         let backups = Backups::new(BackupLimits { backups_max, backup_buffer_bytes });
         if let Some(folder) = backup.backup_dir.clone() {
-            let saving =
-                backups::run(backup, folder, room, replication.clone(), backups.clone(), node_id.clone());
+            let saving = backups::run(
+                backup,
+                folder,
+                room,
+                replication.clone(),
+                backups.clone(),
+                node_id.clone(),
+                replication.version(),
+            );
             connections.spawn_until_stopped("backups", saving);
         }
         allowed_hosts.push(context.advertise.host().to_owned());

@@ -26,6 +26,7 @@ use crate::replication::Replication;
 use crate::replication::ancestry::Lineage;
 use crate::replication::backup::{Backup, Backups, LastBackup};
 use crate::replication::status::{ModeStatus, Role};
+use crate::store::Version;
 use crate::store::backup::{BackupHead, BackupReader, verify};
 use crate::tasks::spawn_background_thread;
 use retention::Retention;
@@ -43,7 +44,7 @@ const PREFIX: &str = "quorate-";
 const SUFFIX: &str = ".backup";
 const PART_SUFFIX: &str = ".backup.part";
 
-/// Writes backups until the node stops.
+/// Writes backups until the node stops. `started_at` is the node's version before its first request.
 pub(super) async fn run(
     config: BackupConfig,
     folder: PathBuf,
@@ -51,6 +52,7 @@ pub(super) async fn run(
     replication: Replication,
     backups: Backups,
     node_id: String,
+    started_at: Version,
 ) {
     if replication.is_quorum_follower() {
         return;
@@ -59,7 +61,7 @@ pub(super) async fn run(
     let look_every = CHECK_INTERVAL.min(config.backup_every);
     // When the next one is due, since this node leads.
     let mut due = None;
-    let mut retention = classify(&config, &folder, &replication, &backups).await;
+    let mut retention = classify(&config, &folder, &replication, &backups, started_at).await;
     loop {
         if let Err(error) = update(&mut retention, Retention::sync).await {
             tracing::warn!(target: REPEATED, "BACKUP_DIR={}: {error}", folder.display());
@@ -124,6 +126,7 @@ async fn classify(
     folder: &Path,
     replication: &Replication,
     backups: &Backups,
+    started_at: Version,
 ) -> Retention {
     let attempt = || async move {
         // The files first: a backup that another node writes meanwhile is not ahead of the cluster.
@@ -132,7 +135,7 @@ async fn classify(
             backups.note_newest(files.last().map(|newest| newest.summary(folder)));
         }
         let lineage = loop {
-            match lineage(replication).await {
+            match lineage(replication, started_at).await {
                 Some(lineage) => break lineage,
                 None => sleep(START_INTERVAL).await,
             }
@@ -152,14 +155,14 @@ async fn classify(
 }
 
 /// `None` until the node has the cluster's data.
-async fn lineage(replication: &Replication) -> Option<Lineage> {
+async fn lineage(replication: &Replication, started_at: Version) -> Option<Lineage> {
     if let Replication::Leader(leader) = replication {
         return leader.lineage();
     }
     replication.ready().ok()?;
     replication.catch_up(Instant::now() + RETRY_AFTER).await.ok()?;
     let ModeStatus::Member(member) = replication.status().mode else { return None };
-    Some(Lineage::of_raft(member.cluster_id?, replication.version()))
+    Some(Lineage::of_raft(member.cluster_id?, replication.version(), started_at))
 }
 
 /// Runs a blocking method of `retention` off the runtime.

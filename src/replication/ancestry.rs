@@ -88,18 +88,19 @@ pub(crate) struct Lineage {
     pub parent: Option<String>,
     /// Quorum mode: the data came from followers, so what was lost before is still lost.
     pub is_restart: bool,
-    /// Quorum mode: the parent is known to have begun without data.
-    pub parent_began_empty: bool,
+    /// This history or its parent, if it began without data, at some time before this node started.
+    pub first: Option<String>,
 }
 
 impl Lineage {
-    /// The lineage of a raft cluster that has reached `version`.
-    pub(crate) fn of_raft(id: String, version: Version) -> Lineage {
+    /// The lineage of a raft cluster that has reached `version`, for a member that had `started_at` on its disk.
+    pub(crate) fn of_raft(id: String, version: Version, started_at: Version) -> Lineage {
         /// The year 2001: only a restore or a recovery leads to a higher version.
         const UNIX_MS_MIN: u64 = 1_000_000_000_000;
 
-        let began_empty = version < version_after_loss(UNIX_MS_MIN);
-        let skip = Skip::in_cluster_id(&id).or(began_empty.then(Skip::default));
-        Lineage { id, version, skip, ..Lineage::default() }
+        let named = Skip::in_cluster_id(&id);
+        let began_empty = named.is_none() && version < version_after_loss(UNIX_MS_MIN);
+        let first = (began_empty && started_at > 0).then(|| id.clone());
+        Lineage { id, version, skip: named.or(began_empty.then(Skip::default)), first, ..Lineage::default() }
     }
 }

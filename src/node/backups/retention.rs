@@ -74,6 +74,8 @@ pub(super) struct Retention {
     directory: PathBuf,
     record: Record,
     lineage: Lineage,
+    /// The backups that the cluster is proven to include, whatever the record of another history says.
+    included: BTreeSet<String>,
     /// The record of the previous start was taken over or replaced.
     has_synced: bool,
 }
@@ -110,7 +112,12 @@ impl Retention {
             }
         }
 
-        let mut retention = Retention { directory, record, lineage, has_synced: false };
+        let included = files
+            .iter()
+            .filter(|file| record.starts.proves_inclusion(held, Point::of(&file.head)))
+            .map(|file| file.name.clone())
+            .collect();
+        let mut retention = Retention { directory, record, lineage, included, has_synced: false };
         if let Some(source) = restore_from.and_then(inode) {
             let prunable =
                 files.iter().filter(|file| retention.is_prunable(file)).map(|file| file.name.clone());
@@ -136,7 +143,8 @@ impl Retention {
                 record.lost.retain(|name| !stored.inherited.contains(name));
             }
             if is_same || (self.lineage.is_restart && !self.has_synced) {
-                record.lost.extend(stored.lost.iter().cloned());
+                let still_lost = stored.lost.iter().filter(|name| is_same || !self.included.contains(*name));
+                record.lost.extend(still_lost.cloned());
                 record.pinned.extend(stored.pinned.iter().cloned());
             }
         }
@@ -283,7 +291,7 @@ mod tests {
             skip: parent.map(|parent| Skip { from: Point::new(parent, version), to: version }),
             parent: parent.map(str::to_owned),
             is_restart: parent.is_some(),
-            parent_began_empty: false,
+            first: None,
         }
     }
 
@@ -399,36 +407,50 @@ mod tests {
     fn the_restore_file_shows_what_a_cluster_began_with() {
         let directory = TempDir::new();
         let [source, newer] = [1, 2].map(|version| add(&directory, 1, "a", version));
-        let restored = || Lineage::of_raft("b".into(), 1_800_000_000_000_000);
+        let restored = || Lineage::of_raft("b".into(), 1_800_000_000_000_000, 0);
         assert!(start(&directory, restored(), None).lost().is_empty());
         assert_eq!(start(&directory, restored(), Some(&source)).lost(), [newer]);
     }
 
     /// Keeps out a false warning: the ancestor is first seen to run after its descendant, from old directories.
     #[test]
-    fn backups_show_which_history_is_older() {
+    fn an_old_cluster_that_runs_again_is_no_later_branch() {
         let directory = TempDir::new();
         let restored_at = 1_800_000_000_000_000;
-        add(&directory, 1, "a", 2);
-        let newest = add(&directory, 2, "b", restored_at);
-        start(&directory, Lineage::of_raft("b".into(), restored_at), None);
-        assert_eq!(start(&directory, Lineage::of_raft("a".into(), 2), None).lost(), [newest]);
+        let newest = add(&directory, 1, "b", restored_at);
+        start(&directory, Lineage::of_raft("b".into(), restored_at, restored_at), None);
+        assert_eq!(start(&directory, Lineage::of_raft("a".into(), 2, 2), None).lost(), [newest]);
+        add(&directory, 2, "a", 2);
 
         let skip = Skip { from: Point::new("b", restored_at), to: restored_at + 1 };
-        assert!(start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to), None).lost().is_empty());
+        assert!(
+            start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to, 0), None).lost().is_empty()
+        );
+    }
+
+    /// Quorum mode: the followers get their data directories from before the restore back.
+    #[test]
+    fn a_restore_that_is_undone_leaves_only_its_own_writes_out() {
+        let directory = TempDir::new();
+        let [_, newer] = [2, 3].map(|version| add(&directory, 1, "a", version));
+        let skip = Some(Skip { from: Point::new("a", 2), to: 1_000 });
+        assert_eq!(start(&directory, Lineage { skip, ..lineage("b", None, 1_000) }, None).lost(), [newer]);
+
+        let left_out = add(&directory, 2, "b", 1_001);
+        assert_eq!(start(&directory, lineage("c", Some("a"), 3), None).lost(), [left_out]);
     }
 
     #[test]
     fn a_member_without_backups_records_its_start() {
         let directory = TempDir::new();
         fs::remove_dir(directory.path()).unwrap();
-        start(&directory, Lineage::of_raft("a".into(), 0), None);
-        start(&directory, Lineage::of_raft("b".into(), 0), None);
+        start(&directory, Lineage::of_raft("a".into(), 0, 0), None);
+        start(&directory, Lineage::of_raft("b".into(), 0, 0), None);
         let left_out = add(&directory, 1, "b", 1);
 
         let skip = Skip { from: Point::new("a", 3), to: 1_000 };
         assert_eq!(
-            start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to), None).lost(),
+            start(&directory, Lineage::of_raft(skip.cluster_id("c"), skip.to, 0), None).lost(),
             [left_out]
         );
     }

@@ -123,7 +123,7 @@ mod tests {
                 }
             };
             tokio::select! {
-                () = run(backup, directory.clone(), room, node.clone(), backups.clone(), "n".into()) => unreachable!(),
+                () = run(backup, directory.clone(), room, node.clone(), backups.clone(), "n".into(), 0) => unreachable!(),
                 done = tokio::time::timeout(Duration::from_secs(60), writing) => done.unwrap(),
             }
             backups.with_warning(node.status())

@@ -29,10 +29,12 @@ impl Starts {
 
     /// Adds what `lineage` shows, unless it is known.
     pub(super) fn with(mut self, lineage: &Lineage) -> Starts {
-        if let Some(parent) = &lineage.parent
-            && lineage.parent_began_empty
-        {
-            self.add(History::of(parent), Some(Skip::default()));
+        if let Some(history) = lineage.first.as_deref().map(History::of) {
+            // It may run from old data directories, and be the ancestor of any other.
+            if self.0.iter().all(|start| start.history != history) {
+                self.0.insert(0, Start { history, skip: None });
+            }
+            self.add(history, Some(Skip::default()));
         }
         self.add(History::of(&lineage.id), lineage.skip);
         self
@@ -63,17 +65,29 @@ impl Starts {
         skip.filter(|skip| skip.to == data.version).map_or(data, |skip| skip.from)
     }
 
-    /// Returns true if `held` has every write of `backup`.
-    pub(super) fn includes(&self, mut held: Point, backup: Point) -> bool {
-        let write = self.last_write(backup);
-
+    /// Follows the links from `held` until they end or reach `wanted`. Also returns the index of the last one.
+    fn trace(&self, mut held: Point, wanted: History) -> (Point, usize) {
         let mut oldest_link = self.0.len();
         for (index, start) in self.0.iter().enumerate().rev() {
-            if start.history == held.history && held.history != write.history {
+            if start.history == held.history && held.history != wanted {
                 held = start.skip.map_or(held, |skip| skip.from);
                 oldest_link = index;
             }
         }
+        (held, oldest_link)
+    }
+
+    /// Returns true if the links alone show that `held` has every write of `backup`.
+    pub(super) fn proves_inclusion(&self, held: Point, backup: Point) -> bool {
+        let write = self.last_write(backup);
+        let (held, _) = self.trace(held, write.history);
+        held.history == write.history && write.version <= held.version
+    }
+
+    /// Returns true if `held` has every write of `backup`, as far as the links and the versions show.
+    pub(super) fn includes(&self, held: Point, backup: Point) -> bool {
+        let write = self.last_write(backup);
+        let (held, oldest_link) = self.trace(held, write.history);
 
         // What lies beyond the links is unknown, but has not begun after them. A backup alone shows no such
         // order, because it may have been copied in at any time.

@@ -26,7 +26,7 @@ impl Leader {
             skip: Some(core.findings.skip),
             parent: parent.map(|epoch| epoch.to_string()),
             is_restart: found.is_some(),
-            parent_began_empty: parent.is_some_and(is_first) && !is_restored,
+            first: parent.filter(|epoch| is_first(*epoch) && !is_restored).map(|epoch| epoch.to_string()),
         })
     }
 
