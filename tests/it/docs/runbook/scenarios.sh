@@ -133,11 +133,17 @@ documentation() {
 
 # ---- both modes
 
+# A node that has led since `back_up` may have saved the later write, and would warn of it after the restore.
+accept_loss() {
+  inside find /var/lib -path '*/quorate/backups/*.backup' -exec grep --quiet after-the-backup {} ';' -delete
+}
+
 # restore MACHINES: from monday.backup on the first.
 restore() {
   local first=${1%% *}
   at "$first" follow backup#restore-with-systemd/1
   at "$1" follow backup#restore-with-systemd/2
+  at "$1" accept_loss
   at "$first" save_settings
   at "$first" follow backup#restore-with-systemd/3
   at "$1" follow backup#restore-with-systemd/4
@@ -189,6 +195,7 @@ bootstrap_restore() {
   at 2 back_up
   at 2 follow backup#restore-with-systemd/1
   at '1 2 3' follow backup#restore-with-systemd/2
+  at '1 2 3' accept_loss
   at 2 save_settings
   at 2 follow backup#restore-with-systemd/3 $'\nPEERS=' '' BOOTSTRAP= BOOTSTRAP=1
   at '1 3 2' follow backup#restore-with-systemd/4
