@@ -77,7 +77,10 @@ run_part() {
   ) </dev/null
   status=$?
   set -e
-  if [ "$status" -ne 0 ]; then verdict="FAILED (exit code $status)"; fi
+  if [ "$status" -ne 0 ]; then
+    verdict="FAILED (exit code $status)"
+    printf '==== %s %s\n' "$1" "$verdict"
+  fi
   printf '%-12s %5d s  %s\n' "$1" $((SECONDS - started)) "$verdict" >>"$summary"
   if [ "$status" -ne 0 ] && is_among "$1" "${gates[@]}"; then touch "$summary.ended"; fi
 }

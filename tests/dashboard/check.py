@@ -12,6 +12,8 @@ import importlib
 import signal
 import sys
 import time
+import traceback
+from pathlib import Path
 
 from cluster import Cluster
 from page import Page
@@ -33,9 +35,15 @@ MODULES = (
 )
 
 
-def run(program: str, mode: str) -> list[bool]:
-    """Returns whether each check of a mode has passed."""
-    results = []
+def place_of(error: Exception) -> str:
+    """The lines in checks/ that led to an error. A plain `assert` has no message."""
+    places = [(Path(frame.filename), frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]
+    return ", ".join(f"{file.name}:{line}" for file, line in places if file.parent.name == "checks") or "check.py"
+
+
+def run(program: str, mode: str) -> list[str]:
+    """Runs the checks of a mode, and returns the reports of those that failed."""
+    failures = []
     with Cluster(program, mode, members=5, is_loaded=False) as cluster, Page("") as page:
         home = cluster.nodes[0].url + "/"
         for test, view in CHECKS[mode]:
@@ -50,11 +58,13 @@ def run(program: str, mode: str) -> list[bool]:
                 assert not thrown, thrown
                 verdict = "ok"
             except Exception as error:  # whatever it is, the next check runs
-                verdict = f"FAILED: {type(error).__name__}: {str(error)[:1000]}"
+                verdict = f"FAILED at {place_of(error)}: {type(error).__name__}: {str(error)[:1000]}"
                 page.url = ""
-            results.append(verdict == "ok")
-            print(f"{mode}  {test.__name__}  {time.monotonic() - begun:.1f} s  {verdict}", flush=True)
-    return results
+            report = f"{mode}  {test.__name__}  {time.monotonic() - begun:.1f} s  {verdict}"
+            print(report, flush=True)
+            if verdict != "ok":
+                failures.append(" ".join(report.splitlines()))
+    return failures
 
 
 if __name__ == "__main__":
@@ -64,6 +74,7 @@ if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     for name in MODULES:
         importlib.import_module(f"checks.{name}")
-    results = [result for mode in CHECKS for result in run(sys.argv[1], mode)]
-    print(f"dashboard: {sum(results)} passed, {results.count(False)} failed")
-    sys.exit(not all(results))
+    failures = [failure for mode in CHECKS for failure in run(sys.argv[1], mode)]
+    passed = sum(map(len, CHECKS.values())) - len(failures)
+    print(f"dashboard: {passed} passed, {len(failures)} failed", *failures, sep="\n")
+    sys.exit(bool(failures))
