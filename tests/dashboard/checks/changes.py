@@ -11,6 +11,7 @@ from checks.keys import DIGITS, await_version, browse, field, put, question, sto
 from cluster import Cluster
 from page import Page, until
 from proxy import PrefixProxy
+from selenium.webdriver.common.keys import Keys
 from stage import prepared
 from suite import MARKUP, check, follower_of, until_same
 
@@ -65,6 +66,11 @@ def transact(cluster: Cluster, operations: list[dict], idempotency_key: str = ""
     urlopen(Request(f"{leader.url}/txn", body, headers), timeout=10).close()
 
 
+def press(page: Page, button: str) -> None:
+    """By keyboard: the keys above the history load by themselves, and would move a button away from the pointer."""
+    page.find(button).send_keys(Keys.ENTER)
+
+
 def choose(page: Page, version: int, **scope: str) -> None:
     browse(page, **scope)
     words = f"of {scope['key']}" if "key" in scope else f"below {scope['prefix']}" if scope else "of all keys"
@@ -72,7 +78,7 @@ def choose(page: Page, version: int, **scope: str) -> None:
 
     button = f"#change-rows [data-key='{version}'] button"
     until(lambda: page.boxes(button), what="the change is not listed")
-    page.click(button)
+    press(page, button)
     assert page.text("#undo-version") == f"version {version:,}"
 
 
@@ -109,7 +115,7 @@ def run_command(page: Page, cluster: Cluster) -> tuple[int, str]:
 
 def edit_old_value(page: Page) -> None:
     until(page.find("#undo-edit").is_displayed, what="the editor is not offered")
-    page.click("#undo-edit")
+    press(page, "#undo-edit")
 
 
 def save(page: Page, result: str) -> None:
