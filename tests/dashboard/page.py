@@ -14,6 +14,11 @@ from selenium.webdriver.common.keys import Keys
 
 # Until there is a prediction. Where a busy machine changes the latencies, older writes stop counting.
 PREDICTION_S = 30
+# A follower's own status may come before the leader's, which the stream brings. A staged page has no stream.
+HAS_STATUS = """
+    const { latest } = await import(new URL("dashboard/core/bus.js", location.href));
+    return Boolean(latest.status && (latest.reported || window.feed));
+    """
 
 
 def until(ask, seconds=8, what="it did not happen"):
@@ -62,7 +67,7 @@ class Page:
         self.driver.get(f"{self.url}#{self.shown}")
         self.has_token = False
         try:
-            until(lambda: self.attribute("#fact-version", "data-value"), what="the page has no status")
+            until(lambda: self.js(HAS_STATUS), what="the page has no status")
         except AssertionError as error:
             raise AssertionError(f"{error}: {self.text('#verdict strong')} {self.errors()[-3:]}") from None
 
