@@ -12,12 +12,13 @@ import { describeLock, lockOf, warnOfLocks } from "./lock.js";
 import { countKeys, findLeases, listPage, readCopy, shortened } from "./store.js";
 
 /** @typedef {import("./store.js").Item} Item */
+/** @typedef {import("./store.js").Copy & {lease?: string, isLeaseOld: boolean, lock?: import("./lock.js").Lock}} Details */
 
 const filter = $("key-filter");
 /** The reader's position: `cursors` has the `after` of each page up to the current one. */
 let query = { prefix: "", search: "", cursors: [""] };
 let next;
-/** @type {Map<string, import("./store.js").Copy & {lease?: string, lock?: import("./lock.js").Lock}>} The keys of the page. */
+/** @type {Map<string, Details>} The keys of the page. */
 let details = new Map();
 
 /** @type {(keys: Item[]) => Promise<typeof details>} */
@@ -26,12 +27,14 @@ async function readDetails(keys) {
   let leaseOf = null;
   for (const { name, version } of keys) {
     let copy = details.get(name);
-    if (copy?.version !== version) {
+    if (copy?.version !== version || copy.isLeaseOld) {
       const whole = await readCopy("/read", name);
       const lock = await lockOf(name, whole);
       copy = { version: whole.version, expiresAt: whole.expiresAt, value: shortened(whole, 200), lock };
       leaseOf ??= await findLeases();
       copy.lease = leaseOf(name, version);
+      // A write between the listing and the read may have changed it.
+      copy.isLeaseOld = whole.version !== version;
     } else if (copy.lock?.waiters) {
       // Waiters come and go without a new version of their lock.
       copy.lock = (await lockOf(name, await readCopy("/read", name))) ?? copy.lock;

@@ -123,6 +123,29 @@ def the_list_follows_changes_and_shows_ttl_and_lease(page: Page, cluster: Cluste
     await_names(page, [])
 
 
+# The key gets a lease after the page has listed it, and before the page reads it.
+LEASED_MEANWHILE = """
+    const ask = window.fetch;
+    window.fetch = async (url, options) => {
+      if (url.includes("/read?key=moving")) {
+        const write = { method: "POST", headers: { "content-type": "application/json" } };
+        await (window.written ??= ask("/write?lease=LEASE", { ...write, body: '{"key":"moving/a","value":2}' }));
+      }
+      return ask(url, options);
+    };
+    """
+
+
+@check("keys", "quorum")
+def a_key_that_changes_while_the_list_is_read_shows_its_lease(page: Page, _cluster: Cluster) -> None:
+    put(page, "moving/a")
+    lease = page.post("/lease", {"ttl": "60s"})["lease"]
+    with prepared(page, LEASED_MEANWHILE.replace("LEASE", lease)):
+        browse(page, prefix="moving/")
+        await_names(page, ["a"])
+        until(lambda: page.values("#key-table")[0][1::2] == ["2", lease], what="the lease is not shown")
+
+
 @check("keys", "quorum")
 def bytes_show_their_size_and_can_be_downloaded(page: Page, _cluster: Cluster) -> None:
     similar = '{"$base64":"AP8K"}'
