@@ -79,7 +79,7 @@ run_part() {
   set -e
   if [ "$status" -ne 0 ]; then
     verdict="FAILED (exit code $status)"
-    printf '==== %s %s\n' "$1" "$verdict"
+    printf '\n==== %s %s\n' "$1" "$verdict"
   fi
   printf '%-12s %5d s  %s\n' "$1" $((SECONDS - started)) "$verdict" >>"$summary"
   if [ "$status" -ne 0 ] && is_among "$1" "${gates[@]}"; then touch "$summary.ended"; fi
