@@ -111,7 +111,7 @@ class Cluster:
         while not all((node.get("/ready") or {}).get("status") == "ready" for node in self.nodes):
             if time.monotonic() > end or any(node.process.poll() is not None for node in self.nodes):
                 self.log.seek(0)
-                raise SystemExit(f"the cluster is not ready:\n{self.log.read()[-2000:]}")
+                raise AssertionError(f"the cluster is not ready:\n{self.log.read()[-2000:]}")
             time.sleep(0.05)
 
     def __enter__(self):

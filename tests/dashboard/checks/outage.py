@@ -171,7 +171,9 @@ def a_follower_tells_working_from_rejected_writes_and_a_lost_leader(page: Page, 
     cluster.nodes[3].kill()
     until(lambda: page.state() == "stopped", what="writes are not said to be stopped")
     assert page.text("#verdict strong") != warning[0] and page.js(COLOUR) != warning[1]
-    assert_is_alarming(page)
+    # The load asks for quorums 1 and 2 too, which would get through.
+    with cluster.quiet():
+        assert_is_alarming(page)
     cluster.nodes[0].kill()
     until(lambda: page.text("#fact-leader") == "none", what="the leader is still named")
     assert page.state() in ("stopped", "unknown") and page.text("#remedy") and page.text("#fact-writes") == "–"
