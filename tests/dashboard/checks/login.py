@@ -44,7 +44,7 @@ def over_tls_a_login_shows_the_keys_of_its_token_until_that_is_revoked(_: Page, 
             until(lambda: page.text("#who-name") == "app (write: app/)", what="a link does not log in")
             assert token not in page.driver.current_url
             page.js("location.hash = '#keys?prefix=app/'")
-            until(lambda: "app/later" in page.driver.page_source, what="its keys are not listed")
+            until(lambda: page.boxes("#key-rows [data-key='app/later']"), what="its keys are not listed")
 
             # An unsaved edit must not hold back the reload. The driver would accept that question unseen.
             page.click("#editor-new")
