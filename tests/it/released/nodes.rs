@@ -54,6 +54,7 @@ impl Nodes {
         for (node, name) in cluster.nodes.iter_mut().zip(["n1", "n2", "n3"]) {
             node.set("NODE_ID", name);
             node.set("CONSUL_API", "1");
+            fake_clock().for_each(|(name, value)| node.set(&name, &value));
             node.set("DATA_DIR", directory.path().join(name).to_str().unwrap());
         }
         let urls = cluster.nodes.iter().map(Process::url).collect();
@@ -76,7 +77,15 @@ impl Nodes {
 
     /// A new cluster on free ports that `n1` leads, with a write quorum of 2 in quorum mode.
     pub(super) fn start(mode: &str, backup: Option<&Path>) -> Nodes {
+        Nodes::start_with(mode, backup, &[])
+    }
+
+    /// A new cluster as of [`Nodes::start`], whose nodes have these settings too.
+    pub(super) fn start_with(mode: &str, backup: Option<&Path>, settings: &[(&str, &str)]) -> Nodes {
         let mut nodes = Nodes::unstarted(None);
+        for node in &mut nodes.cluster.nodes {
+            settings.iter().for_each(|(name, value)| node.set(name, value));
+        }
         if mode == "quorum" {
             nodes.use_quorum_mode();
         }
@@ -110,9 +119,7 @@ impl Nodes {
         let addresses = File::open(&lock).or_else(|_| File::create(&lock)).unwrap();
         addresses.lock().unwrap();
         let mut nodes = Nodes::unstarted(Some(addresses));
-        let unpacked =
-            Command::new("tar").arg("-xzf").arg(archive).current_dir(nodes.directory.path()).status();
-        assert!(unpacked.unwrap().success());
+        extract(archive, nodes.directory.path());
         for ((node, url), port) in nodes.cluster.nodes.iter_mut().zip(&mut nodes.urls).zip(17701..) {
             node.unset("PEERS");
             // These clusters run one after another, and each start waits for an election.
@@ -134,20 +141,32 @@ impl Nodes {
         self.run();
     }
 
-    fn run(&mut self) {
+    /// Starts all nodes, and waits until they are in sync.
+    pub(super) fn run(&mut self) {
         self.cluster.restart(&[0, 1, 2]);
         self.wait_in_sync();
     }
 
     /// Waits until every node holds all that was acknowledged.
     pub(super) fn wait_in_sync(&self) {
-        for url in &self.urls {
-            until("the node is in sync", || {
-                let ready = send("GET", &format!("{url}/ready?sync=5s"), &Headers::new(), None);
-                let ready = ready.map_err(|error| error.to_string())?;
-                if ready.status == 200 { Ok(()) } else { Err(ready.text) }
-            });
-        }
+        (0..self.urls.len()).for_each(|node| self.wait_node_in_sync(node));
+    }
+
+    pub(super) fn wait_node_in_sync(&self, node: usize) {
+        until("the node is in sync", || {
+            let ready = send("GET", &format!("{}/ready?sync=5s", self.urls[node]), &Headers::new(), None);
+            let ready = ready.map_err(|error| error.to_string())?;
+            if ready.status == 200 { Ok(()) } else { Err(ready.text) }
+        });
+    }
+
+    /// Waits until `/health` of the first node is as expected, and returns it.
+    pub(super) fn wait_for_health(&self, what: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+        until(what, || {
+            let health = send("GET", &format!("{}/health", self.urls[0]), &Headers::new(), None);
+            let health = health.map_err(|error| error.to_string())?.json();
+            if is_expected(&health) { Ok(health) } else { Err(health.to_string()) }
+        })
     }
 
     /// Waits until every node knows of a round in which the hashes agreed, and the leader of its round trips. Some fields and
@@ -193,6 +212,11 @@ impl Nodes {
     }
 }
 
+pub(super) fn extract(archive: &Path, directory: &Path) {
+    let status = Command::new("tar").arg("-xzf").arg(archive).current_dir(directory).status();
+    assert!(status.unwrap().success(), "{}", archive.display());
+}
+
 pub(super) fn mode_of(archive: &Path) -> &'static str {
     if archive.file_name().unwrap().to_string_lossy().starts_with("quorum-") { "quorum" } else { "raft" }
 }
@@ -227,9 +251,15 @@ pub(super) fn encoded(key: &str) -> String {
     key.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
+/// The variables of libfaketime, if the test runs under it. The nodes must have the same date as the test.
+fn fake_clock() -> impl Iterator<Item = (String, String)> {
+    let names = ["LD_PRELOAD", "FAKETIME", "FAKETIME_DONT_FAKE_MONOTONIC"];
+    names.into_iter().filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?)))
+}
+
 /// The binary, without the environment of the test.
 pub(super) fn quorate() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.env_clear().env("PATH", "/usr/bin:/bin");
+    command.env_clear().env("PATH", "/usr/bin:/bin").envs(fake_clock());
     command
 }

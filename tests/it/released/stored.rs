@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -11,11 +10,40 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::difference::{Differences, differences};
-use super::nodes::{Headers, MODES, Nodes, encoded, mode_of, quorate, send};
+use super::nodes::{Headers, MODES, Nodes, encoded, extract, mode_of, quorate};
 use super::{Release, names_in};
 use crate::support::files::files_in;
-use crate::support::processes::{Cluster, until};
+use crate::support::processes::Cluster;
 use crate::support::raw::exchange;
+
+/// The TTL of the keys under `ttl`.
+const TTL_MS: u64 = 30 * 24 * 3_600_000;
+/// Covers the time from a key's write to the end of its recording, and that for which a test uses a cluster.
+const TTL_TOLERANCE_MS: u64 = 180_000;
+
+fn unix_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+}
+
+/// A line of a backup or an export. The first and the last have no key.
+#[derive(Deserialize)]
+struct Line {
+    key: Option<String>,
+    ttl_ms: Option<u64>,
+    created_unix_ms: Option<u64>,
+}
+
+fn lines_of(file: &Path) -> Vec<Line> {
+    let text = std::fs::read_to_string(file).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// When the node with this data directory saved its ages, if its release records that.
+fn saved_unix_ms(directory: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(directory.join("ages")).ok()?;
+    let ages: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    ages["saved_unix_ms"].as_u64()
+}
 
 /// What the clients of a release were told.
 #[derive(Clone, Deserialize)]
@@ -26,6 +54,9 @@ pub(super) struct Expected {
     pub(super) deleted: Vec<String>,
     pub(super) version: u64,
     ttl: Vec<String>,
+    /// When the keys under `ttl` end, once a test has worked that out.
+    #[serde(skip)]
+    ttl_ends_unix_ms: Option<u64>,
     leases: BTreeMap<String, Vec<String>>,
     ended_leases: Vec<String>,
     requests: Vec<IdempotentRequest>,
@@ -85,19 +116,11 @@ impl Expected {
 
     /// Expects no key whose TTL has run out since this backup was made.
     fn drop_expired(&mut self, backup: &Path) {
-        let text = std::fs::read_to_string(backup).unwrap();
-        let mut lines = text.lines();
-        let head: Value = serde_json::from_str(lines.next().unwrap()).unwrap();
-        let age_ms =
-            UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 - head["created_unix_ms"].as_u64().unwrap();
+        let lines = lines_of(backup);
+        let age_ms = unix_ms() - lines[0].created_unix_ms.unwrap();
 
-        #[derive(Deserialize)]
-        struct Record {
-            key: Option<String>,
-            ttl_ms: Option<u64>,
-        }
         for line in lines {
-            if let Record { key: Some(key), ttl_ms: Some(ttl_ms) } = serde_json::from_str(line).unwrap()
+            if let Line { key: Some(key), ttl_ms: Some(ttl_ms), .. } = line
                 && ttl_ms <= age_ms
                 && self.ttl.contains(&key)
             {
@@ -105,6 +128,22 @@ impl Expected {
                 self.deleted.push(key);
             }
         }
+    }
+
+    /// Expects the keys under `ttl` to have what is left of a TTL that began then, or to be gone.
+    fn count_ttl_from(&mut self, began_unix_ms: u64) {
+        let ends_unix_ms = began_unix_ms + TTL_MS;
+        if unix_ms() + 2 * TTL_TOLERANCE_MS < ends_unix_ms {
+            self.ttl_ends_unix_ms = Some(ends_unix_ms);
+            return;
+        }
+
+        // Keys that end during the test would be neither there nor gone.
+        std::thread::sleep(Duration::from_millis(
+            (ends_unix_ms + TTL_TOLERANCE_MS).saturating_sub(unix_ms()),
+        ));
+        self.data.retain(|key, _| !self.ttl.contains(key));
+        self.deleted.append(&mut self.ttl);
     }
 
     fn check_retries(&self, nodes: &Nodes) {
@@ -128,6 +167,10 @@ impl Expected {
             let held: Held = serde_json::from_str(&response.text).unwrap();
             assert_eq!(held.text_and_version(), *expected, "{key:?}");
             assert_eq!(held.expires_in_ms.is_some(), self.ttl.contains(key), "the TTL of {key:?}");
+            if let (Some(left_ms), Some(ends_unix_ms)) = (held.expires_in_ms, self.ttl_ends_unix_ms) {
+                let error_ms = (unix_ms() + left_ms).abs_diff(ends_unix_ms);
+                assert!(error_ms < TTL_TOLERANCE_MS, "{key:?} has {left_ms} ms left, off by {error_ms} ms");
+            }
         }
         for key in &self.deleted {
             assert_eq!(read(key).status, 404, "{key:?}");
@@ -191,6 +234,9 @@ impl Expected {
 }
 
 const SUFFIXES: [&str; 5] = [".tar.gz", ".backup", ".export", ".ndjson", ".auth"];
+/// The two archives that hold no cluster of three. Each has its own test.
+const BACKUP_DIRECTORY: &str = "backup-directory.tar.gz";
+const DISPLACED_FOUNDER: &str = "displaced-founder.tar.gz";
 
 /// The files of all releases whose names end with `suffix`, each with what is expected of it.
 pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
@@ -210,7 +256,11 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
 
 fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     println!("{}", archive.display());
-    let mut nodes = Nodes::open(archive, &[]);
+    let mut nodes = Nodes::unpack(archive, &[]);
+    // Without a wall time in the directory, the downtime does not count.
+    let counted_from = saved_unix_ms(&nodes.directory.path().join("n2")).unwrap_or_else(unix_ms);
+    expected.count_ttl_from(counted_from);
+    nodes.run();
     expected.check(&nodes);
     expected.write(&nodes, "written-later");
     // Opening may have rewritten files.
@@ -224,8 +274,76 @@ fn assert_opens_whole(archive: &Path, mut expected: Expected) {
 }
 
 pub(crate) fn assert_data_directories_open_whole() {
-    for (archive, expected) in recorded::<Expected>(".tar.gz") {
-        assert_opens_whole(&archive, expected);
+    for (archive, expected) in recorded::<Value>(".tar.gz") {
+        if !archive.ends_with(BACKUP_DIRECTORY) && !archive.ends_with(DISPLACED_FOUNDER) {
+            assert_opens_whole(&archive, serde_json::from_value(expected).unwrap());
+        }
+    }
+}
+
+/// Keeps out a founder that overlooks the row `displaced_by`, and so serves as a second cluster.
+#[test]
+fn a_recorded_displaced_founder_serves_its_data_only_with_bootstrap() {
+    for (archive, expected) in recorded::<Value>(DISPLACED_FOUNDER) {
+        let mut nodes = Nodes::unpack(&archive, &[("BOOTSTRAP", "0")]);
+        nodes.cluster.restart(&[0]);
+        nodes.wait_for_health("it serves nothing", |health| {
+            health["message"].as_str().is_some_and(|message| message.contains("serves nothing"))
+        });
+        let rejected = nodes.get(0, "/data");
+        assert_eq!((rejected.status, &rejected.json()["reason"]), (503, &json!("no_cluster")));
+
+        nodes.cluster.kill(&[0]);
+        nodes.cluster.nodes[0].set("BOOTSTRAP", "1");
+        nodes.cluster.restart(&[0]);
+        nodes.wait_node_in_sync(0);
+        let listing: Listing = serde_json::from_str(&nodes.get(0, "/data").text).unwrap();
+        let data = BTreeMap::from_iter(listing.data.iter().map(|(key, held)| (key, held.text_and_version())));
+        assert_eq!(json!(data), expected["data"]);
+    }
+}
+
+/// What `expected.json` says of a `BACKUP_DIR`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BackupDirectory {
+    cluster_id: String,
+    newest: String,
+    lost: Vec<String>,
+}
+
+/// Keeps out a reader that overlooks `starts_2`. After another restore, only those show the lost write.
+#[test]
+fn a_recorded_backup_directory_shows_lost_writes_to_its_cluster_and_after_a_restore() {
+    for (archive, BackupDirectory { cluster_id, newest, lost }) in recorded(BACKUP_DIRECTORY) {
+        let cluster = archive.with_file_name("raft-restored-stopped.tar.gz");
+        let (_, expected) =
+            recorded::<Value>(".tar.gz").into_iter().find(|(file, _)| *file == cluster).unwrap();
+        let expected: Expected = serde_json::from_value(expected).unwrap();
+
+        for is_restored_again in [false, true] {
+            let unpacked = tempfile::tempdir().unwrap();
+            extract(&archive, unpacked.path());
+            let backups = unpacked.path().join("backups");
+            let settings = [("BACKUP_DIR", backups.to_str().unwrap())];
+            let nodes = if is_restored_again {
+                Nodes::start_with("raft", Some(&backups.join(&newest)), &settings)
+            } else {
+                Nodes::open(&cluster, &settings)
+            };
+            expected.check(&nodes);
+
+            let lost = json!(Vec::from_iter(lost.iter().map(|name| backups.join(name))));
+            let health = nodes.wait_for_health("it lists the backups with lost writes", |health| {
+                health["backup"]["lost_writes_in"] == lost
+            });
+            assert_eq!(health["cluster_id"] == cluster_id, !is_restored_again, "{health}");
+
+            for name in names_in(&backups).iter().filter(|name| name.ends_with(".backup")) {
+                let verified = quorate().args(["backup", "verify"]).arg(backups.join(name)).output().unwrap();
+                assert!(verified.status.success(), "{verified:?}");
+            }
+        }
     }
 }
 
@@ -244,12 +362,9 @@ fn a_recorded_leader_knows_its_cluster_and_waits_for_its_data() {
         }
         nodes.cluster.restart(&[0, 1, 2]);
 
-        until("the leader names its file and its cluster", || {
-            let health = send("GET", &format!("{}/health", nodes.urls[0]), &Headers::new(), None);
-            let health = health.map_err(|error| error.to_string())?.json();
+        nodes.wait_for_health("the leader names its file and its cluster", |health| {
             let message = health["recovery"]["message"].as_str().unwrap_or_default();
-            let is_named = message.contains("leader.json") && message.contains(cluster_id);
-            if is_named { Ok(()) } else { Err(health.to_string()) }
+            message.contains("leader.json") && message.contains(cluster_id)
         });
         assert_eq!(nodes.get(0, "/ready").status, 503);
         leaders += 1;
@@ -269,12 +384,12 @@ fn data_directories_of_layout_2_open_whole() {
 /// Shows R61.
 #[test]
 fn examining_a_data_directory_migrates_no_database() {
-    let archives = recorded::<Expected>(".tar.gz").into_iter().map(|(archive, _)| archive);
-    for archive in archives.filter(|archive| mode_of(archive) == "raft") {
+    let archives = recorded::<Value>(".tar.gz").into_iter().map(|(archive, _)| archive);
+    for archive in
+        archives.filter(|archive| mode_of(archive) == "raft" && !archive.ends_with(BACKUP_DIRECTORY))
+    {
         let unpacked = tempfile::tempdir().unwrap();
-        assert!(
-            Command::new("tar").arg("-xzf").arg(&archive).current_dir(&unpacked).status().unwrap().success()
-        );
+        extract(&archive, unpacked.path());
         let directory = unpacked.path().join("n1");
         let database = || {
             let mut files = files_in(&directory);
@@ -301,6 +416,7 @@ fn backups_restore_whole_in_both_modes() {
             let mut expected = expected.clone();
             expected.drop_expired(&backup);
             let nodes = Nodes::start(mode, Some(&backup));
+            expected.count_ttl_from(unix_ms());
             expected.check(&nodes);
             expected.write(&nodes, "written-later");
             expected.revoke_leases(&nodes);
@@ -328,8 +444,16 @@ fn exports_import_whole_in_both_modes() {
                     "{key:?}"
                 );
             }
-            // `expected.json` leaves out the keys with Consul's flags. The first and the last line are no keys.
-            assert_eq!(listing.data.len(), std::fs::read_to_string(&export).unwrap().lines().count() - 2);
+
+            // `expected.json` leaves out the keys with Consul's flags, and `expires-in-the-outage`.
+            let lines = lines_of(&export);
+            assert_eq!(listing.data.len(), lines.len() - 2);
+            for line in lines {
+                if let Line { key: Some(key), ttl_ms: Some(ttl_ms), .. } = line {
+                    let left_ms = listing.data[&key].expires_in_ms.unwrap();
+                    assert!(left_ms.abs_diff(ttl_ms) < TTL_TOLERANCE_MS, "{key:?} has {left_ms} ms left");
+                }
+            }
             assert_eq!(nodes.post("/delete_prefix", &json!({"all": true})).status, 200);
         }
     }
