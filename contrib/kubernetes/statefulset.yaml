@@ -50,7 +50,7 @@ spec:
       containers:
         - name: quorate
           # Build it from the Dockerfile, push it to your registry, and name it here.
-          image: quorate:0.12.0
+          image: quorate:0.13.0
           args: [serve]
           # `kubectl describe pod` then shows why a member did not start.
           terminationMessagePolicy: FallbackToLogsOnError

@@ -33,7 +33,7 @@ from ._types import (
     TxnResult,
 )
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"
 
 __all__ = [
     "AsyncClient",
