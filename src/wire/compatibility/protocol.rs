@@ -18,7 +18,7 @@ use crate::store::release_order;
 pub(crate) const BUILD_HEADER: &str = "quorate-build";
 
 /// The oldest release whose nodes this build works with.
-pub(crate) const OLDEST_PEER: &str = "0.11.0";
+pub(crate) const OLDEST_PEER: &str = "0.12.0";
 
 /// The protocol of this build, and the only one that it accepts.
 const PROTOCOL: u32 = 3;
@@ -89,10 +89,10 @@ mod tests {
     #[test]
     fn only_the_last_release_and_later_ones_are_compatible() {
         let of = |version: &str| Build { version: version.to_owned(), ..Build::own() };
-        for version in [OLDEST_PEER, "0.11.1", "0.12.0-rc.1", "0.100.0", "1.0.0"] {
+        for version in [OLDEST_PEER, "0.12.1", "0.13.0-rc.1", "0.100.0", "1.0.0"] {
             assert!(of(version).is_compatible(), "{version}");
         }
-        for version in ["0.10.0", "0.10.11", "0.2.0", "", "latest"] {
+        for version in ["0.11.0", "0.11.12", "0.2.0", "", "latest"] {
             assert!(!of(version).is_compatible(), "{version}");
         }
         assert!(Build { protocol: PROTOCOL + 1, ..Build::own() }.is_compatible());

@@ -361,17 +361,17 @@ fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
         }),
         &[("access", "warn", "n0: anybody who reaches its port")],
     );
-    // A node of 0.11.0 rejects only the releases before 0.10.0, which is no obstacle here.
+    // A node of 0.12.0 rejects only the releases before 0.11.0, which is no obstacle here.
     with(
         ("/health", |body| {
             edit_json(body, |health| {
-                health["build"]["version"] = json!("0.11.0");
-                health["rollback_obstacles"] = json!([{"needs": "0.10.0", "reason": "", "advice": ""}]);
+                health["build"]["version"] = json!("0.12.0");
+                health["rollback_obstacles"] = json!([{"needs": "0.11.0", "reason": "", "advice": ""}]);
             })
         }),
-        &[("config", "warn", "0.11.0 on n0"), ("rollback", "ok", "safe to 0.11.0")],
+        &[("config", "warn", "0.12.0 on n0"), ("rollback", "ok", "safe to 0.12.0")],
     );
-    doctor.with(&["--rollback-to", "0.11.0"]).finds(&[("rollback", "ok", "safe to 0.11.0")]);
+    doctor.with(&["--rollback-to", "0.12.0"]).finds(&[("rollback", "ok", "safe to 0.12.0")]);
     with(
         ("/health", |body| {
             edit_json(body, |health| {
@@ -380,7 +380,7 @@ fn a_full_disk_an_open_node_another_release_and_a_lost_replica_are_found() {
         }),
         &[("rollback", "ok", "safe to 1.0.0, but to no older release (n0: why)")],
     );
-    doctor.with(&["--rollback-to", "0.11.0"]).finds(&[("rollback", "bad", "n0: not safe to 0.11.0: why")]);
+    doctor.with(&["--rollback-to", "0.12.0"]).finds(&[("rollback", "bad", "n0: not safe to 0.12.0: why")]);
     with(
         ("/api/status", |body| {
             edit_json(body, |status| {

@@ -20,19 +20,19 @@ fn wait_for_verdict(url: &str, args: &[&str], text: &str) -> String {
 fn a_rollback_is_safe_only_to_a_compatible_release_and_while_all_nodes_respond() {
     Consul::in_both_modes(&[], |consul| {
         let url = consul.follower().url();
-        let to_last = ["--rollback-to", "0.11.0"];
-        assert!(wait_for_verdict(&url, &to_last, "  safe to 0.11.0").starts_with("ok"));
-        assert!(wait_for_verdict(&url, &[], "safe to 0.11.0, but to no older").starts_with("ok"));
+        let to_last = ["--rollback-to", "0.12.0"];
+        assert!(wait_for_verdict(&url, &to_last, "  safe to 0.12.0").starts_with("ok"));
+        assert!(wait_for_verdict(&url, &[], "safe to 0.12.0, but to no older").starts_with("ok"));
 
-        let too_far = wait_for_verdict(&url, &["--rollback-to", "0.10.0"], "Roll back to 0.11.0 first");
+        let too_far = wait_for_verdict(&url, &["--rollback-to", "0.11.0"], "Roll back to 0.12.0 first");
         assert!(too_far.starts_with("bad") && !too_far.contains("safe"), "{too_far}");
-        for wrong in ["0.100.0", "0.11", "latest"] {
+        for wrong in ["0.100.0", "0.12", "latest"] {
             let (code, _, said) = run(&["doctor", "--url", &url, "--rollback-to", wrong], &[]);
-            assert!(code == 2 && said.contains("such as 0.11.0"), "{said}");
+            assert!(code == 2 && said.contains("such as 0.12.0"), "{said}");
         }
 
         let other = consul.cluster.nodes.iter().position(|node| node.url() != url).unwrap();
         consul.cluster.nodes[other].stop();
-        assert!(wait_for_verdict(&url, &to_last, "not safe to 0.11.0").starts_with("bad"));
+        assert!(wait_for_verdict(&url, &to_last, "not safe to 0.12.0").starts_with("bad"));
     });
 }

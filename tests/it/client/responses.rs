@@ -29,7 +29,7 @@ fn check_leader(leader: &Process, mode: &str) -> (Health, Status) {
     let details: Details = serde_json::from_value(leader.health()).unwrap();
     assert_eq!(details.access.listens_on.port(), leader.addr().port());
     assert!(details.timing.round_trip_max_ms.is_some(), "{details:?}");
-    assert_eq!(Vec::from_iter(details.rollback_obstacles.iter().map(|one| &*one.needs)), ["0.11.0"]);
+    assert_eq!(Vec::from_iter(details.rollback_obstacles.iter().map(|one| &*one.needs)), ["0.12.0"]);
     for writes in [health.writes.as_ref().unwrap(), &status.writes] {
         assert!([&writes.state, &writes.headline, &writes.detail].iter().all(|text| !text.is_empty()));
     }

@@ -16,12 +16,12 @@ const TOO_NEW: &str =
     "quorate-build: {\"version\":\"9.0.0\",\"protocol\":9,\"protocol_min\":8,\"features\":[],\"more\":1}\r\n";
 /// It speaks today's protocol, and would accept this build.
 const TOO_OLD: &str =
-    "quorate-build: {\"version\":\"0.10.0\",\"protocol\":3,\"protocol_min\":2,\"features\":[]}\r\n";
+    "quorate-build: {\"version\":\"0.11.0\",\"protocol\":3,\"protocol_min\":3,\"features\":[]}\r\n";
 
 /// The header of each kind of node that is rejected, and what the message says of it.
 const INCOMPATIBLE: [(&str, [&str; 2]); 3] = [
-    (TOO_OLD, ["quorate 0.10.0", "to 0.11.0 first"]),
-    ("", ["sends no header quorate-build", "to 0.11.0 first"]),
+    (TOO_OLD, ["quorate 0.11.0", "to 0.12.0 first"]),
+    ("", ["sends no header quorate-build", "to 0.12.0 first"]),
     (TOO_NEW, ["quorate 9.0.0", "to the next release first"]),
 ];
 
@@ -170,9 +170,9 @@ fn no_write_is_forwarded_to_an_incompatible_leader() {
     let (mut members, disguises) = raft_cluster(&proxies);
     let (leader, follower) = meet_anew(&mut members, &disguises, TOO_OLD);
     let node = &members.nodes[follower];
-    wait_for_conflict(node, &["quorate 0.10.0", "stop all nodes"]);
+    wait_for_conflict(node, &["quorate 0.11.0", "stop all nodes"]);
     let (status, body) = node.text("PUT", "/kv/k", Some("1"));
-    assert!(status == 503 && body.contains("0.10.0"), "{status} {body}");
+    assert!(status == 503 && body.contains("0.11.0"), "{status} {body}");
     assert!(!disguises[leader].got_writes());
 
     disguises[leader].play(None);

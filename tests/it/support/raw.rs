@@ -11,7 +11,7 @@ use super::processes::{Process, TIME_LIMIT};
 
 /// The header with which a test passes for a node, of the oldest release that is accepted.
 pub(crate) const AS_PEER: &str =
-    "quorate-build: {\"version\":\"0.11.0\",\"protocol\":3,\"protocol_min\":3,\"features\":[]}\r\n";
+    "quorate-build: {\"version\":\"0.12.0\",\"protocol\":3,\"protocol_min\":3,\"features\":[]}\r\n";
 
 /// An answer read from a bare socket.
 #[derive(Debug)]

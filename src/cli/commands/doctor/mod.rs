@@ -26,7 +26,7 @@ pub(crate) struct DoctorArgs {
     /// Exit with 1 for a warning too
     #[arg(long)]
     strict: bool,
-    /// Exit with 1 unless a rollback to this release, such as 0.11.0, is safe
+    /// Exit with 1 unless a rollback to this release, such as 0.12.0, is safe
     #[arg(long, value_name = "RELEASE", value_parser = checks::parse_target)]
     rollback_to: Option<String>,
     #[command(flatten)]
