@@ -455,7 +455,7 @@ impl From<Refusal> for ApiError {
             RefusalReason::Other => Code::Internal,
         };
         let mut failure = ApiError::new(code, refusal.message);
-        if let Some(kind) = refusal.stated_kind {
+        if let Some(kind) = refusal.kind {
             failure = failure.with("kind", serde_json::json!(kind));
         }
         if let Some(promised) = refusal.promised {
@@ -540,7 +540,7 @@ mod tests {
         ] {
             let refusal = Refusal {
                 reason,
-                stated_kind: Some(crate::wire::RefusalKind::NoCluster),
+                kind: Some(crate::wire::RefusalKind::NoCluster),
                 message: "m".into(),
                 promised: Some(Epoch { number: 5, leader: Incarnation(6) }),
                 incarnation: Some(Incarnation(7)),

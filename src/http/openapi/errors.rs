@@ -178,7 +178,7 @@ mod tests {
     async fn errors_have_the_members_that_the_document_names() {
         let refusal = Refusal {
             reason: RefusalReason::StaleEpoch,
-            stated_kind: Some(RefusalKind::WrongMode),
+            kind: Some(RefusalKind::WrongMode),
             message: String::new(),
             promised: Some(Epoch { number: 5, leader: Incarnation(6) }),
             incarnation: Some(Incarnation(7)),

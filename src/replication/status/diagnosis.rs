@@ -50,7 +50,7 @@ pub(crate) fn needs_operator(error: &PeerError) -> bool {
 /// As [`diagnose`], for a refusal.
 pub(crate) fn diagnose_refusal(refusal: &Refusal) -> String {
     let message = shortened(&refusal.message);
-    match (refusal.reason, refusal.kind()) {
+    match (refusal.reason, refusal.kind) {
         _ if refusal.is_version_conflict() => format!("cannot be used: {}", refusal.message),
         (_, Some(RefusalKind::PeerTls)) => format!("says: {}", refusal.message),
         (RefusalReason::Unauthorized, _) => {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
-use super::phrases::INCOMPATIBLE;
 use super::protocol::OLDEST_PEER;
 use crate::mode::Mode;
 use crate::wire::{Build, PeerUrl, Refusal, RefusalKind, RefusalReason, encode};
@@ -135,7 +134,7 @@ impl Versions {
     }
 
     fn conflict_with(&self, what: &str) -> Refusal {
-        let (message, now) = (format!("{INCOMPATIBLE}{what} (docs/upgrading.md)"), Instant::now());
+        let (message, now) = (format!("incompatible versions: {what} (docs/upgrading.md)"), Instant::now());
         let conflict = &mut self.0.state.write().conflict;
         let logged_at = conflict.as_ref().map(|last| last.logged_at);
         let logged_at = logged_at.filter(|at| at.elapsed() < CONFLICT_LOG_INTERVAL).unwrap_or_else(|| {

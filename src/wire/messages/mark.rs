@@ -118,7 +118,7 @@ impl PeerResponse {
             Ok(_) => Err(PeerError::NotThePeer(format!("the response comes from {}", self.mark).into())),
             Err(refusal) => {
                 let text = format!("{}; the response comes from {}", refusal.message, self.mark);
-                Err(PeerError::NotThePeer(Cause { kind: refusal.kind().map(CauseKind::Rejected), text }))
+                Err(PeerError::NotThePeer(Cause { kind: refusal.kind.map(CauseKind::Rejected), text }))
             }
         }
     }

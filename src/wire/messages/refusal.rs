@@ -12,9 +12,9 @@ pub struct Refusal {
     /// The reason, for programs.
     #[serde(rename = "error")]
     pub reason: RefusalReason,
-    /// The kind as its sender has stated it. Read `kind()` instead, because 0.11.0 states none.
-    #[serde(rename = "kind", default, skip_serializing_if = "Option::is_none")]
-    pub stated_kind: Option<RefusalKind>,
+    /// The case, where the reason alone does not tell the receiver enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<RefusalKind>,
     /// The cause, and what to do, for people.
     pub message: String,
     /// The highest epoch the peer has promised.
@@ -28,13 +28,24 @@ pub struct Refusal {
 impl Refusal {
     /// A refusal without an epoch or an incarnation.
     pub(crate) fn new(reason: RefusalReason, message: impl Into<String>) -> Refusal {
-        Refusal { reason, stated_kind: None, message: message.into(), promised: None, incarnation: None }
+        Refusal { reason, kind: None, message: message.into(), promised: None, incarnation: None }
     }
 
-    /// States the kind. The message needs the kind's phrase too (`compatibility/phrases.rs`).
+    /// States the kind.
     pub(crate) fn with_kind(self, kind: RefusalKind) -> Refusal {
-        Refusal { stated_kind: Some(kind), ..self }
+        Refusal { kind: Some(kind), ..self }
     }
+
+    /// Returns true if the versions of the two nodes are the reason.
+    pub(crate) fn is_version_conflict(&self) -> bool {
+        self.kind == Some(RefusalKind::IncompatibleVersions)
+    }
+}
+
+/// The rejection of a message of the other mode.
+pub(crate) fn wrong_mode(own: &str, of_message: &str) -> Refusal {
+    let message = format!("this node runs MODE={own}, the message is of MODE={of_message}");
+    Refusal::new(RefusalReason::InvalidRequest, message).with_kind(RefusalKind::WrongMode)
 }
 
 impl fmt::Display for Refusal {
@@ -97,4 +108,28 @@ pub enum RefusalKind {
     /// A kind of a later release.
     #[serde(other)]
     Other,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Keeps out a renamed kind, and a later release's new kind that cannot be parsed.
+    #[test]
+    fn kinds_keep_their_names_and_an_unknown_one_is_read() {
+        for (name, kind) in [
+            ("incompatible_versions", RefusalKind::IncompatibleVersions),
+            ("wrong_mode", RefusalKind::WrongMode),
+            ("no_cluster", RefusalKind::NoCluster),
+            ("name_taken", RefusalKind::NameTaken),
+            ("voter_mismatch", RefusalKind::VoterMismatch),
+            ("peer_tls", RefusalKind::PeerTls),
+            ("of_a_later_release", RefusalKind::Other),
+        ] {
+            let body = json!({"error": "invalid_request", "message": "m", "kind": name});
+            assert_eq!(Refusal::deserialize(&body).unwrap().kind, Some(kind), "{name}");
+        }
+    }
 }

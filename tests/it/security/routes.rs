@@ -223,7 +223,6 @@ fn without_credentials_for_peers_nobody_is_one_even_on_loopback() {
         let (status, text) =
             Caller::default().with_token(token).ask(secured.node(0), "POST /raft/hello", "{}");
         assert_eq!(status, 401);
-        // A node of 0.11.0 looks for the phrase, and later ones read the field.
         assert!(text.contains("PEER_TLS") && text.contains(r#""kind":"peer_tls""#), "{text}");
     }
     assert_eq!(Caller::default().ask(secured.node(0), "GET /api/status\nquorate-node: -", "").0, 401);

@@ -21,7 +21,7 @@ use crate::replication::outcome::MemberView;
 use crate::replication::raft::network::addresses::Sender;
 use crate::replication::raft::network::message::{InviteReply, InviteRequest, JoinReply, JoinRequest};
 use crate::tasks::Tasks;
-use crate::wire::{NAME_TAKEN, NO_CLUSTER, Refusal, RefusalKind, RefusalReason};
+use crate::wire::{Refusal, RefusalKind, RefusalReason};
 
 /// Nodes that may wait to join. Further ones are not accepted, and ask again.
 pub(super) const JOIN_QUEUE_MAX: usize = 64;
@@ -61,7 +61,7 @@ impl Admission {
         let (own, status) = (peers.cluster_id(), peers.status());
         let admits = !status.is_forming && !status.founding.is_displaced();
         let Some(cluster_id) = own.filter(|_| admits) else {
-            let message = format!("{NO_CLUSTER}: ask another one");
+            let message = "this node does not belong to a cluster yet: ask another one";
             return Err(Refusal::new(RefusalReason::Unavailable, message).with_kind(RefusalKind::NoCluster));
         };
         if let Some(other) = request.cluster_id.as_ref().filter(|other| **other != cluster_id) {
@@ -292,7 +292,7 @@ pub(super) fn check_name(
         member.node_id == node_id && member.storage_id != storage_id && member.url != url
     };
     match members.iter().find(is_twin) {
-        Some(twin) => Err(format!("{} at {} {NAME_TAKEN}", twin.node_id, twin.url)),
+        Some(twin) => Err(format!("{} at {} has this name already", twin.node_id, twin.url)),
         None => Ok(()),
     }
 }

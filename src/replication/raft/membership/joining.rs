@@ -224,7 +224,7 @@ async fn ask_all(cluster: &Cluster, database: &Database, url: &str) -> Result<St
                 return Err(Removed);
             }
             // The leader has decided that, whatever the others would respond.
-            Err(PeerError::Refused(refusal)) if refusal.kind() == Some(RefusalKind::VoterMismatch) => {
+            Err(PeerError::Refused(refusal)) if refusal.kind == Some(RefusalKind::VoterMismatch) => {
                 return Ok(refusal.message);
             }
             // That node waits to join as well.

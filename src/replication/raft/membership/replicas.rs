@@ -6,7 +6,6 @@
 
 use super::super::cluster::Cluster;
 use super::super::types::{Member, StorageId};
-use crate::wire::ABOUT_VOTER;
 
 /// Fails if this node's log has it as another kind of member than `VOTER` says.
 pub(in super::super) async fn start(cluster: &Cluster) -> Result<(), String> {
@@ -24,7 +23,7 @@ pub(super) fn check_kind(recorded: Option<&Member>, is_replica: bool) -> Result<
     let Some(member) = recorded.filter(|member| member.replica != is_replica) else { return Ok(()) };
     let (kind, recorded, given) = if member.replica { ("a read replica", 0, 1) } else { ("a voter", 1, 0) };
     Err(format!(
-        "{} is {kind} of its cluster, and runs with {ABOUT_VOTER}{given}: start it with {ABOUT_VOTER}{recorded}. To change its kind, \
+        "{} is {kind} of its cluster, and runs with VOTER={given}: start it with VOTER={recorded}. To change its kind, \
          remove the member and let it join with an empty DATA_DIR",
         member.node_id
     ))

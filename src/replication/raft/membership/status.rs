@@ -5,7 +5,8 @@ use openraft::async_runtime::WatchReceiver;
 use crate::reason::{Reason, Unavailable};
 use crate::replication::raft::cluster::Cluster;
 use crate::replication::raft::network::peers::{Founding, MembershipStatus, Peers};
-use crate::wire::NO_CLUSTER;
+
+const NO_CLUSTER: &str = "this node does not belong to a cluster yet";
 
 /// Refuses on a node that does not belong to a cluster, or was removed from it.
 pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {

@@ -501,7 +501,7 @@ async fn join_makes_a_voter_of_a_node_that_takes_the_log() {
     // One that would take the name of another is refused.
     let twin = JoinRequest { storage_id: 5, node_id: "n2".into(), url: url(5), ..join_request() };
     let twin: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &twin).await;
-    twin.unwrap_err().assert_kind(RefusalKind::NameTaken);
+    assert_eq!(twin.unwrap_err().kind, Some(RefusalKind::NameTaken));
     let stranger = JoinRequest { cluster_id: Some("another".into()), ..join_request() };
     let stranger: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &stranger).await;
     assert_eq!(stranger.unwrap_err().reason, RefusalReason::WrongCluster);
@@ -549,7 +549,7 @@ async fn a_read_replica_is_neither_promoted_nor_dropped() {
     }
     let as_voter: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &join_request()).await;
     let as_voter = as_voter.unwrap_err();
-    as_voter.assert_kind(RefusalKind::VoterMismatch);
+    assert_eq!(as_voter.kind, Some(RefusalKind::VoterMismatch));
     assert!(as_voter.message.contains("VOTER=0"));
 
     play.peers(|message| if message.to >= 4 { None } else { obedient(message) });
@@ -577,11 +577,11 @@ async fn a_node_without_a_cluster_states_that_in_its_rejections() {
     let play = Play::outside().await;
 
     let joined: Result<JoinReply, Refusal> = ask(&play, PeerPath::RaftJoin, &join_request()).await;
-    joined.unwrap_err().assert_kind(RefusalKind::NoCluster);
+    assert_eq!(joined.unwrap_err().kind, Some(RefusalKind::NoCluster));
 
     let peeked: Result<RaftPeekReply, Refusal> =
         play.tell(2, PeerPath::RaftPeek, PeekRequest { key: "k".into() }).await;
-    peeked.unwrap_err().assert_kind(RefusalKind::NoCluster);
+    assert_eq!(peeked.unwrap_err().kind, Some(RefusalKind::NoCluster));
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,8 +12,7 @@ use super::{Peers, StopReason};
 use crate::address::PeerUrl;
 use crate::replication::raft::types::{LogId, StorageId};
 use crate::wire::{
-    Addressee, NO_CLUSTER, PeerError, PeerPath, Refusal, RefusalKind, RefusalReason, call_timed,
-    parse_message,
+    Addressee, PeerError, PeerPath, Refusal, RefusalKind, RefusalReason, call_timed, parse_message,
 };
 
 /// URLs kept parsed: more than a cluster has members.
@@ -148,7 +147,8 @@ impl Peers {
             // This is not `WrongCluster`, because the leader may send entries before a joining node has recorded its cluster.
             None => {
                 self.note_call(&message.sender.url);
-                Err(Refusal::new(RefusalReason::Unavailable, NO_CLUSTER).with_kind(RefusalKind::NoCluster))
+                let text = "this node does not belong to a cluster yet";
+                Err(Refusal::new(RefusalReason::Unavailable, text).with_kind(RefusalKind::NoCluster))
             }
             Some(own) if own != *cluster_id => {
                 self.note_call(&message.sender.url);
