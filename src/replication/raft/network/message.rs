@@ -18,8 +18,6 @@ use crate::store::{TransactionOutcome, Value, Version};
 
 /// The reason of a forwarded write that was rejected because the store is full.
 const STORE_FULL: &str = "store_full";
-/// Begins the message of that rejection. A member of 0.11.0 sends and reads only this.
-const STORE_FULL_PHRASE: &str = "the store is full: ";
 
 /// Sender and addressee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,10 +160,9 @@ impl From<Result<Committed, WriteFailure>> for WriteResult {
             Err(WriteFailure::VersionMismatch { version }) => WriteResult::VersionMismatch(version),
             Err(WriteFailure::KeyNotFound) => WriteResult::KeyNotFound,
             Err(WriteFailure::RetryKeyReused) => WriteResult::RetryKeyReused,
-            Err(WriteFailure::StoreFull(details)) => WriteResult::Refused {
-                reason: STORE_FULL.to_owned(),
-                message: [STORE_FULL_PHRASE, &details].concat(),
-            },
+            Err(WriteFailure::StoreFull(message)) => {
+                WriteResult::Refused { reason: STORE_FULL.to_owned(), message }
+            }
             Err(WriteFailure::Refused(Unavailable { reason, message })) => {
                 WriteResult::Refused { reason: reason.code().to_owned(), message }
             }
@@ -209,10 +206,8 @@ impl WriteResult {
             WriteResult::VersionMismatch(version) => WriteFailure::VersionMismatch { version },
             WriteResult::KeyNotFound => WriteFailure::KeyNotFound,
             WriteResult::RetryKeyReused => WriteFailure::RetryKeyReused,
-            WriteResult::Refused { reason, message }
-                if reason == STORE_FULL || message.starts_with(STORE_FULL_PHRASE) =>
-            {
-                WriteFailure::StoreFull(message.trim_prefix(STORE_FULL_PHRASE).to_owned())
+            WriteResult::Refused { reason, message } if reason == STORE_FULL => {
+                WriteFailure::StoreFull(message)
             }
             WriteResult::Refused { reason, message } => WriteFailure::Refused(Unavailable::new(
                 // A leader of another version may send a reason that this one does not know.
@@ -417,18 +412,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_store_is_sent_with_reason_and_phrase_and_read_from_either() {
-        let full = WriteFailure::StoreFull("9 of 8 bytes".into());
-        let refused = |reason, message| json!({"refused": {"reason": reason, "message": message}});
-
-        let sent = json!(WriteResult::from(Err(full.clone())));
-        assert_eq!(sent, refused("store_full", "the store is full: 9 of 8 bytes"));
-
-        let reason_alone = refused("store_full", "9 of 8 bytes");
-        let of_last_release = refused("overloaded", "the store is full: 9 of 8 bytes");
-        for json in [reason_alone, of_last_release] {
-            let result = WriteResult::deserialize(&json).unwrap().into_result("n1");
-            assert_eq!(result.err(), Some(full.clone()), "{json}");
-        }
+    fn a_full_store_is_sent_with_its_own_reason() {
+        let sent = json!(WriteResult::from(Err(WriteFailure::StoreFull("9 of 8 bytes".into()))));
+        assert_eq!(sent, json!({"refused": {"reason": "store_full", "message": "9 of 8 bytes"}}));
     }
 }
