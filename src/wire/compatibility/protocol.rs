@@ -4,8 +4,8 @@
 //! round trip, and cannot go stale when another version starts at the same address.
 //!
 //! A node works with the release before it, and with no older one. A change that such a node ignores safely
-//! needs nothing here. One that it would misread needs a name in [`FEATURES`], and a sender that looks for
-//! that name first. This build sends nothing of that kind.
+//! needs nothing here. One that it would misread needs a name in [`Build::features`], and a sender that looks
+//! for that name first. This build sends nothing of that kind.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,10 +23,6 @@ pub(crate) const OLDEST_PEER: &str = "0.12.0";
 /// The protocol of this build, and the only one that it accepts.
 const PROTOCOL: u32 = 3;
 
-/// What this build announces. A raft member of [`OLDEST_PEER`] forwards an intent only to a leader that
-/// announces the feature for it.
-const FEATURES: [&str; 4] = ["resolution", "intents", "keep_ttl", "increment"];
-
 /// The version of a node, and what it understands. Unknown fields and features of newer builds are no error.
 ///
 /// The default stands for a node that sends no [`BUILD_HEADER`], and works with no build.
@@ -38,7 +34,7 @@ pub(crate) struct Build {
     pub protocol: u32,
     /// The oldest protocol that it works with.
     pub protocol_min: u32,
-    /// The names of its features.
+    /// The names of its features. Sent even if empty, because other releases require the field.
     pub features: BTreeSet<String>,
 }
 
@@ -49,7 +45,7 @@ impl Build {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: PROTOCOL,
             protocol_min: PROTOCOL,
-            features: FEATURES.map(str::to_owned).into(),
+            features: BTreeSet::new(),
         }
     }
 
