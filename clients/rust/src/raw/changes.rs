@@ -247,11 +247,12 @@ impl Changes {
 }
 
 /// The response to a long poll, or a listing.
-struct Page {
-    changes: Vec<Change>,
-    version: u64,
-    history_id: Option<String>,
-    is_listing: bool,
+#[derive(Clone, Debug)]
+pub(super) struct Page {
+    pub changes: Vec<Change>,
+    pub version: u64,
+    pub history_id: Option<String>,
+    pub is_listing: bool,
 }
 
 impl Page {
@@ -267,6 +268,19 @@ impl Page {
     }
 
     fn of(mut response: Response, min_version: u64) -> Result<Page> {
+        let page = match response.listing.take() {
+            Some(listing) => *listing,
+            None => Page::polled(&response)?,
+        };
+        if page.version < min_version {
+            let message = format!("it is at version {}, not yet at {min_version}", page.version);
+            let error = Error::new(Cause::Unavailable, message);
+            return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
+        }
+        Ok(page)
+    }
+
+    fn polled(response: &Response) -> Result<Page> {
         #[derive(Deserialize)]
         struct Body<'a> {
             #[serde(borrow)]
@@ -274,19 +288,9 @@ impl Page {
             version: u64,
             history_id: Option<String>,
         }
-        let mut changes = std::mem::take(&mut response.listed);
         let Body { events, version, history_id } = response.parse(Effect::Read)?;
-        if version < min_version {
-            let error = Error::new(
-                Cause::Unavailable,
-                format!("it is at version {version}, not yet at {min_version}"),
-            );
-            return Err(error.with(|rejection| rejection.code = Some("not_caught_up".into())));
-        }
-
-        for event in events {
-            changes.push(Change::parse(event.get().to_owned())?);
-        }
+        let changes =
+            events.iter().map(|event| Change::parse(event.get().to_owned())).collect::<Result<_>>()?;
         Ok(Page { changes, version, history_id, is_listing: false })
     }
 }
@@ -336,7 +340,7 @@ impl Source {
             let _admission = freshness.admit(&transport, &url).await?;
             listing::list(&transport, &url, filter.clone()).await
         });
-        Ok(Page { is_listing: true, ..self.first_page(race, min_version, None, &mut Vec::new()).await? })
+        self.first_page(race, min_version, None, &mut Vec::new()).await
     }
 
     /// `purged` gets the nodes that no longer have the changes. With `lists_at` their listing will do, so a silent node is not waited out.

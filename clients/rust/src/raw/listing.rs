@@ -2,13 +2,13 @@
 //! final.
 
 use serde::Deserialize;
-use serde_json::json;
 
+use super::changes::Page;
 use super::{BaseUrl, Change, Effect, Failure, QueryParams, Response, Transport};
 use crate::error::{Cause, Error, Result};
 
-/// Returns the response of a long poll with `synced` alone and the keys in `listed`, or the node's error. It is
-/// all or nothing, so that the next node can be asked without a key being delivered twice.
+/// Returns a response whose `listing` has the keys and `synced`, or the node's error. It is all or nothing, so
+/// that the next node can be asked without a key being delivered twice.
 pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryParams) -> Result<Response> {
     let (query, failed) =
         (filter.with("initial", Some(true)), |failure: Failure| failure.error(url, Effect::Read));
@@ -20,13 +20,10 @@ pub(super) async fn list(transport: &Transport, url: &BaseUrl, filter: QueryPara
     let mut listing = InitialListing::default();
     while let Ok(Some(chunk)) = transport.step(transport.chunk(&mut stream)).await {
         if let Some(Synced { version, history_id }) = listing.take(&chunk)? {
-            // A node of the release before has it only in the header.
-            let in_header = stream.headers().get("quorate-history-id").and_then(|id| id.to_str().ok());
-            let history_id = history_id.as_deref().or(in_header);
-            let events = format!(r#"[{{"event":"synced","version":{version}}}]"#);
-            let body =
-                format!(r#"{{"events":{events},"version":{version},"history_id":{}}}"#, json!(history_id));
-            return Ok(Response { body: body.into(), listed: listing.puts, ..Response::begun(&stream) });
+            let mut changes = listing.puts;
+            changes.push(Change::parse(format!(r#"{{"event":"synced","version":{version}}}"#))?);
+            let page = Page { changes, version, history_id, is_listing: true };
+            return Ok(Response { listing: Some(Box::new(page)), ..Response::begun(&stream) });
         }
     }
     Err(Error::new(Cause::Unavailable, format!("{url}: the listing ended before it was complete")))

@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::{BaseUrl, Change, Effect, Transport};
+use super::changes::Page;
+use super::{BaseUrl, Effect, Transport};
 use crate::error::{Cause, Error, Hint, Rejection, Result};
 
 /// The advice after an unknown outcome.
@@ -18,8 +19,8 @@ pub(super) const MAY_BE_MADE: &str =
 pub struct Response {
     pub status: u16,
     pub body: Bytes,
-    /// The keys of a watch's listing. They are parsed while the node is still sending, and are not in the body.
-    pub(super) listed: Vec<Change>,
+    /// A watch's listing, in place of the body. It is parsed while the node is still sending.
+    pub(super) listing: Option<Box<Page>>,
     /// Where a redirect leads.
     pub(super) location: Option<String>,
 }
@@ -39,7 +40,7 @@ struct ErrorBody {
 
 impl Response {
     pub fn new(status: u16, body: Bytes) -> Response {
-        Response { status, body, listed: Vec::new(), location: None }
+        Response { status, body, listing: None, location: None }
     }
 
     /// All but the body.
@@ -48,7 +49,7 @@ impl Response {
         Response {
             status: response.status().as_u16(),
             body: Bytes::new(),
-            listed: Vec::new(),
+            listing: None,
             location: if response.status().is_redirection() { header("location") } else { None },
         }
     }

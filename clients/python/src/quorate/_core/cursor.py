@@ -118,4 +118,4 @@ class Cursor:
             yield Wait(now() + next(backoff))
 
         session.observe(listing["version"])
-        return Page(listing["events"], listing["version"], listing["history_id"], is_listing=True)
+        return Page(listing["events"], listing["version"], listing.get("history_id"), is_listing=True)

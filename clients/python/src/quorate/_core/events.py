@@ -48,6 +48,4 @@ def parse_listing(reply: Reply) -> dict[str, Any] | None:
 
     *puts, synced = _DATA.findall(b"\n" + reply.content)
     events = _parse_puts((b"[%b]" % b",".join(puts)).replace(b"\ndata:", b"\n"))
-    # A node of the release before has the history only in the header.
-    in_header = reply.headers.get(b"quorate-history-id", b"").decode("latin-1").strip() or None
-    return {"history_id": in_header, **parse_json(synced), "events": events}
+    return {**parse_json(synced), "events": events}
