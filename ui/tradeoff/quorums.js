@@ -28,9 +28,7 @@ const series = (y) => quorums().map((each) => [each.quorum, y(each)]);
  * @type {(each: import("./prediction.js").Quorum) => ?{p50_ms: number, writes: number}}
  */
 const onDisk = ({ quorum, isUnavailable }) =>
-  isUnavailable
-    ? null
-    : latest.prediction.predict.disk?.find((each) => each.quorum === quorum && each.source === "measured");
+  isUnavailable ? null : latest.prediction.predict.disk?.find((each) => each.quorum === quorum);
 /** @type {(each: import("./prediction.js").Quorum) => number} */
 const mayBeDown = ({ quorum }) => numbers().at(-1) - quorum;
 /** @type {(band: import("./marks.js").Band) => string} */

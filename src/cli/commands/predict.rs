@@ -80,7 +80,6 @@ struct PredictionFields {
 struct DiskFields {
     quorum: u64,
     p50_ms: f64,
-    source: String,
 }
 
 #[derive(Deserialize)]
@@ -224,10 +223,8 @@ fn describe(prediction: &[u8]) -> Result<String, serde_json::Error> {
             time(quorum.client_p50_ms.as_ref().map(|p50| p50.value)),
         ]
     }));
-    // In a rolling upgrade, the leader may still send estimates.
-    let measured = disk.iter().filter(|each| each.source == "measured");
     let on_disk: Vec<String> =
-        measured.map(|each| format!("quorum {}: {} ms", each.quorum, each.p50_ms)).collect();
+        disk.iter().map(|each| format!("quorum {}: {} ms", each.quorum, each.p50_ms)).collect();
     let is_disk_default = durability.as_deref() == Some("disk");
     let remarks = [
         (!on_disk.is_empty()).then(|| format!("The table is for durability=memory. P50 with durability=disk: {}.", on_disk.join(", "))),

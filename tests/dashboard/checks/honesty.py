@@ -209,9 +209,6 @@ def medians_fill_the_chart_and_no_point_leaves_it_whatever_is_added(page: Page, 
         assert "fsync" not in page.text("#cost figcaption")
         page.click("#extras [name=disk]")
         assert page.text("#cost figcaption").endswith("19.0\xa0mswas measured at the leader, with the fsync.")
-        feed(page, "predict", {**prediction, "disk": [{**each, "source": "estimated"} for each in disk]})
-        assert "without the fsync" in page.text("#cost figcaption")
-        feed(page, "predict", {**prediction, "disk": disk})
         await_top("20 ms")
         for name in ("client", "ideal", "tails"):
             page.click(f"#extras [name={name}]")
