@@ -79,8 +79,7 @@ pub(crate) async fn lock(args: LockArgs) -> Result<(), CliError> {
     let variables = [
         ("QUORATE_FENCING_TOKEN", token.to_string()),
         ("QUORATE_LOCK_HELD", lock.held_json()),
-        // Clients of 0.11.0 reject a value that is no JSON array.
-        (UNDER_LOCK, "[]".to_owned()),
+        (UNDER_LOCK, "1".to_owned()),
     ];
     let mut processes = match GuardedCommand::start(&command, variables, signals) {
         Ok(processes) => processes,
