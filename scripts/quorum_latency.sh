@@ -181,9 +181,6 @@ fi
 # A mistyped delay spoils the measurement. The leader warns of it at its start.
 docker logs "$leader" 2>&1 | head -n 50 | grep -o '[A-Za-z_]* is not a setting[^"]*' | sort -u | sed 's/^/warning: /' >&2 || true
 
-# The bench of an older image would leave it to the leader, whose default is disk.
-if [[ " $* " != *" --durability"* ]]; then set -- --durability memory "$@"; fi
-
 status=0
 # Ctrl-C reaches the bench too, which ends with a report of what it has measured: that is still worth something.
 trap : INT
