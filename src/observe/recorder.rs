@@ -212,6 +212,13 @@ impl OpenRow {
     }
 }
 
+/// A row that waits for no follower any more.
+#[derive(Debug)]
+struct SettledRow {
+    row: Arc<Row>,
+    cycle_us: Option<u64>,
+}
+
 /// The rows of a leader: the newest settled ones, and those that are still open.
 #[derive(Debug)]
 pub(crate) struct RowRecorder {
@@ -220,9 +227,7 @@ pub(crate) struct RowRecorder {
     /// The same limit for settled and for open rows.
     rows_max: usize,
     open: VecDeque<OpenRow>,
-    settled: VecDeque<Arc<Row>>,
-    /// One for each settled row.
-    cycles_us: VecDeque<Option<u64>>,
+    settled: VecDeque<SettledRow>,
     acks: AckTimes,
 }
 
@@ -263,7 +268,6 @@ impl RowRecorder {
             rows_max,
             open: VecDeque::new(),
             settled: VecDeque::new(),
-            cycles_us: VecDeque::new(),
             acks: AckTimes::default(),
         }
     }
@@ -274,7 +278,7 @@ impl RowRecorder {
         self.settle(serving, begun.arrived_at);
         // In raft mode batches may overlap when the leader changes, and the outcomes of the later one may be handled first.
         let is_newest = self.open.back().is_none_or(|newest| newest.row.version < begun.version)
-            && self.settled.back().is_none_or(|newest| newest.version < begun.version);
+            && self.settled.back().is_none_or(|newest| newest.row.version < begun.version);
         if self.open.len() >= self.rows_max || !is_newest {
             return false;
         }
@@ -371,16 +375,26 @@ impl RowRecorder {
         }
     }
 
+    /// The index of a write's row among the open ones.
+    fn open_index(&self, version: u64) -> Option<usize> {
+        // Versions are in order, because rows begin in the order in which these are assigned.
+        self.open.binary_search_by_key(&version, |open| open.row.version).ok()
+    }
+
+    /// The index of a write's row among the settled ones.
+    fn settled_index(&self, version: u64) -> Option<usize> {
+        self.settled.binary_search_by_key(&version, |settled| settled.row.version).ok()
+    }
+
     /// The open row of a write, if it still waits for this follower at that time.
     fn awaiting(&mut self, version: u64, follower: usize, now: Instant) -> Option<&mut OpenRow> {
-        // Versions are in order, because rows begin in the order in which these are assigned.
-        let at = self.open.binary_search_by_key(&version, |open| open.row.version).ok()?;
+        let at = self.open_index(version)?;
         Some(&mut self.open[at]).filter(|open| open.takes_ack(follower, now))
     }
 
     /// Returns true if the row of this write is open.
     pub(crate) fn is_open(&self, version: u64) -> bool {
-        self.open.binary_search_by_key(&version, |open| open.row.version).is_ok()
+        self.open_index(version).is_some()
     }
 
     /// Settles the oldest rows, up to the first that still waits for a follower of `serving`.
@@ -404,12 +418,11 @@ impl RowRecorder {
     fn keep(&mut self, OpenRow { row, cycle_us, .. }: OpenRow) {
         let answered_us = row.kth_ack_us(row.quorum).filter(|ack_us| *ack_us <= row.timeout_us);
         self.acks.record(&row);
-        let at = self.settled.iter().rposition(|other| other.version < row.version).map_or(0, |at| at + 1);
-        self.settled.insert(at, Arc::new(Row { answered_us, ..row }));
-        self.cycles_us.insert(at, cycle_us);
+        let at =
+            self.settled.iter().rposition(|other| other.row.version < row.version).map_or(0, |at| at + 1);
+        self.settled.insert(at, SettledRow { row: Arc::new(Row { answered_us, ..row }), cycle_us });
         if self.settled.len() > self.rows_max {
             self.settled.pop_front();
-            self.cycles_us.pop_front();
         }
     }
 
@@ -420,21 +433,19 @@ impl RowRecorder {
 
     /// The settled rows, oldest first.
     pub(crate) fn settled(&self) -> Vec<Arc<Row>> {
-        self.settled.iter().cloned().collect()
+        self.settled.iter().map(|settled| settled.row.clone()).collect()
     }
 
     /// The cycles of the settled rows.
     pub(crate) fn cycles_us(&self) -> Vec<Option<u64>> {
-        self.cycles_us.iter().copied().collect()
+        self.settled.iter().map(|settled| settled.cycle_us).collect()
     }
 
     /// The row of a write, open or settled.
     pub(crate) fn row(&self, version: u64) -> Option<&Row> {
-        match self.open.binary_search_by_key(&version, |open| open.row.version) {
-            Ok(at) => Some(&self.open[at].row),
-            Err(_) => {
-                Some(&self.settled[self.settled.binary_search_by_key(&version, |row| row.version).ok()?])
-            }
+        match self.open_index(version) {
+            Some(at) => Some(&self.open[at].row),
+            None => Some(&self.settled[self.settled_index(version)?].row),
         }
     }
 
@@ -458,7 +469,7 @@ impl RowRecorder {
     /// The key of a write whose row is kept, when it arrived, and the followers that were up then.
     pub(crate) fn target(&self, version: u64) -> Option<(Key, Instant, Vec<Arc<str>>)> {
         // The newest rows are open: this is asked as soon as the write is answered.
-        let at = self.open.binary_search_by_key(&version, |open| open.row.version).ok()?;
+        let at = self.open_index(version)?;
         let OpenRow { row, arrived_at, serving, .. } = &self.open[at];
         let followers = row.followers.iter().enumerate().filter(|(nth, _)| serving & (1 << nth) != 0);
         let names = followers.map(|(_, times)| times.node_id.clone()).collect();
@@ -467,11 +478,11 @@ impl RowRecorder {
 
     /// Adds a read that was made to find out whether a follower showed the write of `version` yet.
     pub(crate) fn probed(&mut self, version: u64, probe: Probe) {
-        if let Ok(at) = self.open.binary_search_by_key(&version, |open| open.row.version) {
+        if let Some(at) = self.open_index(version) {
             self.open[at].row.probes.push(probe);
-        } else if let Ok(at) = self.settled.binary_search_by_key(&version, |row| row.version) {
+        } else if let Some(at) = self.settled_index(version) {
             // A few times a second: whoever reads the rows now keeps the old one.
-            Arc::make_mut(&mut self.settled[at]).probes.push(probe);
+            Arc::make_mut(&mut self.settled[at].row).probes.push(probe);
         }
     }
 }
