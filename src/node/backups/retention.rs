@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -202,18 +202,18 @@ impl Retention {
 }
 
 fn write_record(directory: &Path, record: &Record) -> io::Result<()> {
-    // Another node may be writing too.
-    let part = directory.join(format!("{RECORD_NAME}.{:x}", fastrand::u64(..)));
-    let written = fs::File::create_new(&part).and_then(|mut file| {
-        file.write_all(&serde_json::to_vec(&CheckedRecord::new(record.clone())?)?)?;
-        file.sync_all()?;
-        fs::rename(&part, directory.join(RECORD_NAME))?;
+    let write = || -> io::Result<()> {
+        // Another node may be writing too, and may run as another user. So only the umask limits the mode.
+        let mut part = tempfile::Builder::new()
+            .prefix(&format!("{RECORD_NAME}."))
+            .permissions(fs::Permissions::from_mode(0o666))
+            .tempfile_in(directory)?;
+        part.write_all(&serde_json::to_vec(&CheckedRecord::new(record.clone())?)?)?;
+        part.as_file().sync_all()?;
+        part.persist(directory.join(RECORD_NAME))?;
         sync_directory(&fs::File::open(directory)?)
-    });
-    written.map_err(|error| {
-        let _ = fs::remove_file(&part);
-        io::Error::other(format!("{RECORD_NAME} cannot be written: {error}"))
-    })
+    };
+    write().map_err(|error| io::Error::other(format!("{RECORD_NAME} cannot be written: {error}")))
 }
 
 fn read_record(path: &Path) -> io::Result<Option<Record>> {
