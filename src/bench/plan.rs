@@ -48,12 +48,12 @@ pub(super) fn expected_time(settings: &Settings, cases: usize, latency: Duration
     };
     let turn_s = closed_s(settings.warmup_writes) + measured_s + drain(settings, latency).as_secs_f64();
     let all = Duration::try_from_secs_f64(turn_s * cases as f64 * settings.repeats as f64);
-    all.unwrap_or(Duration::MAX).max(settings.time_plan.map_or(Duration::ZERO, |plan| plan.total))
+    all.unwrap_or(Duration::MAX).max(settings.time_plan.map_or_default(|plan| plan.total))
 }
 
 /// The time at the end of a turn in which the last writes reach the slowest follower.
 fn drain(settings: &Settings, latency: Duration) -> Duration {
-    settings.delay.map_or(Duration::ZERO, |delay| delay.max.saturating_sub(latency / settings.writers as u32))
+    settings.delay.map_or_default(|delay| delay.max.saturating_sub(latency / settings.writers as u32))
 }
 
 #[cfg(test)]

@@ -65,21 +65,21 @@ impl<'a> Check<'a> {
         self.read(
             setting,
             |text| text.parse().map_err(|_| problem()),
-            |number| range.contains(number).then_some(()).ok_or_else(problem),
+            |number| range.contains(number).ok_or_else(problem),
         )
     }
 
     pub(super) fn size(&mut self, setting: &Setting, range: RangeInclusive<usize>) -> usize {
         let (least, most) = (format_size(*range.start()), format_size(*range.end()));
         self.read(setting, parse_size, |size| {
-            range.contains(size).then_some(()).ok_or_else(|| format!("it must be from {least} to {most}"))
+            range.contains(size).ok_or_else(|| format!("it must be from {least} to {most}"))
         })
     }
 
     pub(super) fn duration(&mut self, setting: &Setting, range: RangeInclusive<Duration>) -> Duration {
         let (least, most) = (format_duration(*range.start()), format_duration(*range.end()));
         self.read(setting, parse_duration, |duration| {
-            range.contains(duration).then_some(()).ok_or_else(|| format!("it must be from {least} to {most}"))
+            range.contains(duration).ok_or_else(|| format!("it must be from {least} to {most}"))
         })
     }
 

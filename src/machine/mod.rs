@@ -154,7 +154,7 @@ impl Machine {
         self.expirations.left_of(key, version..).unwrap_or_else(|| {
             // Another thread has stored the version and not noted it yet, or else it is gone by now.
             let held = self.store.read().get(key).filter(|held| held.version == version);
-            held.and_then(|held| held.change.ttl()).map_or(Duration::ZERO, Ttl::duration)
+            held.and_then(|held| held.change.ttl()).map_or_default(Ttl::duration)
         })
     }
 

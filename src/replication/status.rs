@@ -69,7 +69,7 @@ impl ClusterView {
         if self.condition == Condition::Healthy {
             self.condition = Condition::Degraded;
         }
-        self.message = Some(self.message.map_or_else(String::new, |other| other + "; ") + &warning);
+        self.message = Some(self.message.map_or_default(|other| other + "; ") + &warning);
         self
     }
 

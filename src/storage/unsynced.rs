@@ -43,6 +43,6 @@ impl Unsynced {
 
     /// The time for which the oldest of them has been waiting; zero without any.
     pub(crate) fn age(&self) -> Duration {
-        self.0.lock().requests.front().map_or(Duration::ZERO, |(since, _)| since.elapsed())
+        self.0.lock().requests.front().map_or_default(|(since, _)| since.elapsed())
     }
 }

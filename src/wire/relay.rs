@@ -95,7 +95,7 @@ impl Relay {
 
     /// What a request needs besides its own time, if it has to open a connection.
     pub(crate) fn handshake_time(&self) -> Duration {
-        self.security.peer_tls().map_or(Duration::ZERO, |_| CONNECT_TIMEOUT)
+        self.security.peer_tls().map_or_default(|_| CONNECT_TIMEOUT)
     }
 
     async fn send(

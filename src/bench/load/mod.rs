@@ -207,7 +207,7 @@ impl Load {
             }
         }
         let LoopRecord { last_begun, last_done, .. } = run.record;
-        let since = |instant: Option<Instant>| instant.map_or(Duration::ZERO, |instant| instant - start);
+        let since = |instant: Option<Instant>| instant.map_or_default(|instant| instant - start);
         let open_loop = phase.rate.map(|rate| {
             let lag = run.record.lag.mean().zip(run.record.lag.max());
             OpenLoop::judge(rate, run.arrivals.begun(), run.arrivals.not_begun(), since(last_begun), lag)

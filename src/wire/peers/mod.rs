@@ -210,8 +210,7 @@ impl Transport for HttpTransport {
                 }
                 // A response that is arriving has the time that its bytes need. The time for connecting does not count, or a connection
                 // that was made just in time would be lost with its first message.
-                let connecting =
-                    progress.posted_at.get().map_or(Duration::ZERO, |at| *at - begun).min(deadline);
+                let connecting = progress.posted_at.get().map_or_default(|at| *at - begun).min(deadline);
                 let extended =
                     deadline + connecting + transfer_time(progress.received.load(Ordering::Relaxed));
                 if extended <= allowed {

@@ -59,7 +59,7 @@ pub struct MessageOutcome {
 impl Fault {
     /// Draws the fate of one message.
     pub fn draw(&self, rng: &mut fastrand::Rng) -> MessageOutcome {
-        let delay = self.delay.map_or(Duration::ZERO, |(min, max)| min + (max - min).mul_f64(rng.f64()));
+        let delay = self.delay.map_or_default(|(min, max)| min + (max - min).mul_f64(rng.f64()));
         MessageOutcome {
             delay,
             is_lost: matches!(self.cut, Cut::To | Cut::Both) || rng.f64() < self.loss,

@@ -37,7 +37,7 @@ impl Replica for Leader {
         let followers = followers.map(|(url, progress)| Participant {
             // No incarnation is 0.
             id: progress.incarnation().map_or(0, |incarnation| incarnation.0),
-            node_id: progress.node_id().map_or_else(String::new, ToString::to_string),
+            node_id: progress.node_id().map_or_default(ToString::to_string),
             url: url.to_string(),
             is_voter: true,
             is_up: progress.is_serving(),

@@ -14,7 +14,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -292,7 +291,7 @@ impl Outbox {
             for version in group.first..=group.last {
                 let entry = backlog.get(version)?;
                 if entry.is_sampled {
-                    let delay = delayed_until.map_or(Duration::ZERO, |at| at - entry.stored_at);
+                    let delay = delayed_until.map_or_default(|at| at - entry.stored_at);
                     sampled.push(SentEntry { version, delay });
                 }
                 bytes += entry.bytes as usize + 1;
@@ -316,6 +315,8 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use proptest::prelude::*;
 
     use super::*;

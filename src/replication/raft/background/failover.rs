@@ -15,7 +15,6 @@
 //! member that was cut off or paused deposes no leader that a majority hears.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::alias::InstantOf;
@@ -45,7 +44,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
     let lease = cluster.peers.lease.duration;
     let mut handled = None;
     while let Some(contact) = last_contact(&cluster).await {
-        let lease_left = contact.at.map_or(Duration::ZERO, |at| lease.saturating_sub(at.elapsed()));
+        let lease_left = contact.at.map_or_default(|at| lease.saturating_sub(at.elapsed()));
         if !lease_left.is_zero() {
             sleep(lease_left).await;
         } else if handled.replace(contact) == Some(contact) {

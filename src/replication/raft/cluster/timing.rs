@@ -28,7 +28,7 @@ const RECENT_JUDGED_MIN: usize = 8;
 pub(crate) fn sync_time(stats: &CommitStats) -> Duration {
     // The 99th percentile of fewer commits is the slowest one.
     let summary = stats.commit.summary().filter(|_| stats.commit.count() >= COMMITS_JUDGED_MIN);
-    let slowest = summary.map_or(Duration::ZERO, |summary| Duration::from_secs_f64(summary.p99_us / 1e6));
+    let slowest = summary.map_or_default(|summary| Duration::from_secs_f64(summary.p99_us / 1e6));
     let median = stats.recent_median().filter(|_| stats.recent.len() >= RECENT_JUDGED_MIN);
     slowest.max(median.unwrap_or_default())
 }

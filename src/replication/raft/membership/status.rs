@@ -21,7 +21,7 @@ pub(in super::super) fn check_status(peers: &Peers) -> Result<(), Unavailable> {
             format!("{NO_CLUSTER}: it founds one, unless a member calls it within a second of its start")
         }
         Founding::Invited => {
-            let what = waits_for.map_or_else(String::new, |what| format!(": {what}"));
+            let what = waits_for.map_or_default(|what| format!(": {what}"));
             format!("{NO_CLUSTER}: it joins that of a member that has called it{what}")
         }
         Founding::Settled => {
@@ -48,7 +48,7 @@ pub(in super::super) fn check_complete(peers: &Peers) -> Result<(), Unavailable>
     if peers.was_member() {
         return Ok(());
     }
-    let waits = peers.status().waits_for.map_or_else(String::new, |what| format!(" ({what})"));
+    let waits = peers.status().waits_for.map_or_default(|what| format!(" ({what})"));
     let message =
         format!("this node is to join its cluster and is no full member yet{waits}: ask another one");
     Err(Unavailable::new(Reason::Incomplete, message))

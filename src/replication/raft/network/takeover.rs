@@ -46,7 +46,7 @@ pub(in super::super) async fn replace_unreachable_leader(cluster: Arc<Cluster>) 
 async fn take_over_if_agreed(cluster: &Cluster, leader: &Leader) {
     let own_id = cluster.peers.storage_id;
     let may_stand = || cluster.is_voter(own_id) && !cluster.is_barred();
-    let unreachable = async { is_unreachable(cluster, leader).await.then_some(()).ok_or(()) };
+    let unreachable = async { is_unreachable(cluster, leader).await.ok_or(()) };
     let agreed = async {
         // A leader that was only slow has responded by then, and the others are not troubled.
         sleep(probe_interval(cluster)).await;

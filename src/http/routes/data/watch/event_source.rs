@@ -30,7 +30,7 @@ pub(in crate::http) fn response(events: impl Stream<Item = Bytes> + Send + 'stat
 
 /// The first lines of a stream. They are one block, because the end of a block without an `id` makes a reader forget its last one.
 pub(in crate::http) fn preamble(id: Option<Version>) -> String {
-    id.map_or_else(String::new, |id| format!("id: {id}\n")) + "retry: 1000\n\n"
+    id.map_or_default(|id| format!("id: {id}\n")) + "retry: 1000\n\n"
 }
 
 /// The event that says why this node cannot serve the stream. `json` has no line breaks.
