@@ -24,7 +24,7 @@ if [ "${FULL_SIZE:-}" = 1 ]; then
   python=3.15
   conda "python=$python" postgresql=18.6 vault=2.0.1 traefik=3.7.1 opentofu=1.11.5
   tools=$target/consul-programs-$python
-  wheel 'patroni[consul]==4.1.6' psycopg2-binary==2.9.13 celery==5.7.0 ansible==15.1.0
+  wheel 'patroni[consul]==5.0.0' psycopg2-binary==2.9.13 celery==5.7.0 ansible==15.1.0
 fi
 prepare "${QUORATE_BIN:-$target/debug/quorate}"
 exec pytest --quiet -p no:cacheprovider tests/consul "${selection[@]}" "$@"
