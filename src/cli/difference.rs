@@ -1,18 +1,14 @@
 //! Shows how two values differ: in a row of a list, or as a unified diff.
 
-use std::time::Duration;
-
 use quorate_client::envelope;
-use similar::TextDiff;
 
 use super::formats::tree::pretty;
+use super::line_diff;
 use super::output::{COLUMN_CHARS_MAX, printable, shown_json};
 use crate::store::consul::{Item, bytes_of};
 
 /// Characters that a row shows before the first difference.
 const CONTEXT_CHARS: usize = 20;
-/// After this time a diff is still correct, but no longer the shortest.
-const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// A value as a row shows it.
 #[derive(PartialEq)]
@@ -85,8 +81,7 @@ pub(super) fn unified(values: [Option<&str>; 2], names: [&str; 2]) -> String {
 
     let [old, new] = lines.map(|text| printable(&text));
     let ends_differ = values.iter().all(Option::is_some) && old.ends_with('\n') != new.ends_with('\n');
-    let diff = TextDiff::configure().timeout(DIFF_TIME_MAX).diff_lines(&old, &new);
-    diff.unified_diff().missing_newline_hint(ends_differ).header(names[0], names[1]).to_string()
+    line_diff::unified([&old, &new], names, ends_differ)
 }
 
 /// The text of a string or an envelope, and any other JSON as it is.

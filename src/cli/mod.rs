@@ -11,6 +11,7 @@ mod error;
 mod formats;
 mod help;
 mod key_history;
+mod line_diff;
 mod logging;
 mod mode;
 mod output;
