@@ -1,8 +1,9 @@
 //! Every route there is.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::routing::{get, post};
@@ -22,6 +23,9 @@ use super::routes::observe::{events, health, load, metrics, predict, probe, secu
 use super::routes::{consul, dashboard, nodes, peer};
 use super::state::{Api, ApiSetup};
 use crate::wire::PeerPath;
+
+/// `/openapi.json`. Few nodes are ever asked for it, and writing it would be most of the work of a start.
+static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| openapi::text(described_routes().1));
 
 /// The service of a node.
 pub(crate) fn router(setup: ApiSetup) -> Gate {
@@ -50,8 +54,7 @@ pub(crate) fn router(setup: ApiSetup) -> Gate {
         routes = consul::add_routes(routes, &mut described);
     }
     let api = Arc::new(Api::new(setup, &Vec::from_iter(described.iter().map(|(path, _)| path.clone()))));
-    let document = openapi::text(openapi);
-    let router = routes.route("/openapi.json", get(move || async move { json(document.clone().into()) }));
+    let router = routes.route("/openapi.json", get(async || json(DOCUMENT.clone().into())));
     Gate::new(api.clone(), router.with_state(api), described)
 }
 
@@ -107,9 +110,7 @@ fn described_routes() -> (Router<Arc<Api>>, OpenApi) {
         let paths = &mut routes.get_openapi_mut().paths.paths;
         paths.insert(path.as_str().to_owned(), PathItem::new(method, operation));
     }
-    let (routes, mut openapi) = routes.split_for_parts();
-    openapi::add_common_errors(&mut openapi);
-    (routes, openapi)
+    routes.split_for_parts()
 }
 
 #[cfg(test)]

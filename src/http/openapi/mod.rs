@@ -33,7 +33,7 @@ pub(super) fn description() -> OpenApi {
 }
 
 /// Adds to each operation what is rejected before the operation is known, and to each error its body.
-pub(super) fn add_common_errors(openapi: &mut OpenApi) {
+fn add_common_errors(openapi: &mut OpenApi) {
     let body = Content::new(Some(Ref::from_schema_name(errors::ErrorResponse::name())));
     let common = "The request's headers are rejected: 400, 417 or 501; or its path or method: 404, 405; or, if the node asks for one, its token: 401, 403; or its header quorate-cluster-id is not that of this node: 409, 503. Malformed or oversized HTTP gets 400, 414 or 431 without a body";
     for item in openapi.paths.paths.values_mut() {
@@ -55,6 +55,8 @@ pub(super) fn add_common_errors(openapi: &mut OpenApi) {
 
 /// The document as clients get it.
 pub(super) fn text(mut document: OpenApi) -> Bytes {
+    add_common_errors(&mut document);
+
     // OpenAPI has no word for a parameter that may hold slashes: its description says so.
     for (path, item) in std::mem::take(&mut document.paths.paths) {
         document.paths.paths.insert(path.replace("{*", "{"), item);
