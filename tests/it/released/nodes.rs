@@ -77,10 +77,12 @@ impl Nodes {
 
     /// A new cluster on free ports that `n1` leads, with a write quorum of 2 in quorum mode.
     pub(super) fn start(mode: &str, backup: Option<&Path>) -> Nodes {
-        Nodes::start_with(mode, backup, &[])
+        let nodes = Nodes::start_with(mode, backup, &[]);
+        nodes.cluster.wait_whole(0);
+        nodes
     }
 
-    /// A new cluster as of [`Nodes::start`], whose nodes have these settings too.
+    /// The same with further settings. It need not be healthy.
     pub(super) fn start_with(mode: &str, backup: Option<&Path>, settings: &[(&str, &str)]) -> Nodes {
         let mut nodes = Nodes::unstarted(None);
         for node in &mut nodes.cluster.nodes {
@@ -93,7 +95,6 @@ impl Nodes {
             nodes.cluster.nodes[0].set("RESTORE_FROM", backup.to_str().unwrap());
         }
         nodes.run();
-        nodes.cluster.wait_whole(0);
         if mode == "raft" {
             until("all members vote", || {
                 let members = nodes.get(0, "/cluster/members").text;
