@@ -18,8 +18,8 @@ mod released;
 mod security;
 mod support;
 
-/// Tests start in the order of their names. This one is here to start first, because it takes longest, and
-/// grows with each release.
+/// Tests start in the order of their names. This one is here to start first, because at full size it takes
+/// longest, and grows with each release.
 /// Shows G18.
 #[test]
 fn all_released_data_directories_open_whole() {

@@ -15,6 +15,7 @@ use super::{Release, names_in};
 use crate::support::files::files_in;
 use crate::support::processes::Cluster;
 use crate::support::raw::exchange;
+use crate::support::size;
 
 /// The TTL of the keys under `ttl`.
 const TTL_MS: u64 = 30 * 24 * 3_600_000;
@@ -254,6 +255,15 @@ pub(super) fn recorded<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
     files
 }
 
+/// The same at full size, and otherwise only the files of the last release. For tests that start a cluster on each.
+fn sampled<T: DeserializeOwned>(suffix: &str) -> Vec<(PathBuf, T)> {
+    let last = Release::last().directory;
+    let mut files = recorded(suffix);
+    files.retain(|(file, _)| size(file.starts_with(&last), true));
+    assert!(!files.is_empty(), "the last release has no file that ends with {suffix}");
+    files
+}
+
 fn assert_opens_whole(archive: &Path, mut expected: Expected) {
     println!("{}", archive.display());
     let mut nodes = Nodes::unpack(archive, &[]);
@@ -274,7 +284,7 @@ fn assert_opens_whole(archive: &Path, mut expected: Expected) {
 }
 
 pub(crate) fn assert_data_directories_open_whole() {
-    for (archive, expected) in recorded::<Value>(".tar.gz") {
+    for (archive, expected) in sampled::<Value>(".tar.gz") {
         if !archive.ends_with(BACKUP_DIRECTORY) && !archive.ends_with(DISPLACED_FOUNDER) {
             assert_opens_whole(&archive, serde_json::from_value(expected).unwrap());
         }
@@ -351,7 +361,7 @@ fn a_recorded_backup_directory_shows_lost_writes_to_its_cluster_and_after_a_rest
 #[test]
 fn a_recorded_leader_knows_its_cluster_and_waits_for_its_data() {
     let mut leaders = 0;
-    for (archive, _) in recorded::<Expected>("quorum-disks-stopped.tar.gz") {
+    for (archive, _) in sampled::<Expected>("quorum-disks-stopped.tar.gz") {
         let mut nodes = Nodes::unpack(&archive, &[("RECOVERY_WAIT", "200ms")]);
         let Ok(file) = std::fs::read(nodes.directory.path().join("n1/leader.json")) else { continue };
         let file: Value = serde_json::from_slice(&file).unwrap();
@@ -408,7 +418,7 @@ fn examining_a_data_directory_migrates_no_database() {
 
 #[test]
 fn backups_restore_whole_in_both_modes() {
-    for (backup, expected) in recorded::<Expected>(".backup") {
+    for (backup, expected) in sampled::<Expected>(".backup") {
         let verified = quorate().args(["backup", "verify"]).arg(&backup).output().unwrap();
         assert!(verified.status.success(), "{verified:?}");
         for mode in MODES {
