@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use crate::support::files::Folder;
-use crate::support::processes::{Cluster, Process, TIME_LIMIT, until};
+use crate::support::processes::{Cluster, Process, TIME_LIMIT, text_knob, until};
 use crate::support::{size, turns};
 
 pub(super) const MODES: [&str; 2] = ["quorum", "raft"];
@@ -255,7 +255,7 @@ pub(super) fn encoded(key: &str) -> String {
 /// The variables of libfaketime, if the test runs under it. The nodes must have the same date as the test.
 fn fake_clock() -> impl Iterator<Item = (String, String)> {
     let names = ["LD_PRELOAD", "FAKETIME", "FAKETIME_DONT_FAKE_MONOTONIC"];
-    names.into_iter().filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?)))
+    names.into_iter().filter_map(|name| Some((name.to_owned(), text_knob(name)?)))
 }
 
 /// The binary, without the environment of the test.
