@@ -1,75 +1,42 @@
 //! The unified diff of two texts, as `diff -u` prints it.
 
-use std::fmt::{self, Write};
+use std::time::{Duration, Instant};
 
-use gix_imara_diff::{
-    Algorithm, Diff, InternedInput, Interner, Token, UnifiedDiffConfig, UnifiedDiffPrinter,
-};
+use similar::algorithms::{Capture, Replace, myers};
+use similar::udiff::UnifiedHunkHeader;
+use similar::{DiffOp, group_diff_ops};
+
+/// After this time a diff is still correct, but no longer the shortest.
+const TIME_MAX: Duration = Duration::from_secs(1);
+const CONTEXT_LINES: usize = 3;
 
 /// Returns nothing for equal texts. With `marks_open_end`, a note follows a line that has no line break.
-///
-/// Git's heuristics bound the time, so the diff of very different texts is correct, but not always the shortest.
 pub(super) fn unified(texts: [&str; 2], names: [&str; 2], marks_open_end: bool) -> String {
     if texts[0] == texts[1] {
         return String::new();
     }
 
-    let input = InternedInput::new(texts[0], texts[1]);
-    let mut diff = Diff::compute(Algorithm::Myers, &input);
-    diff.postprocess_no_heuristic(&input);
+    let [old, new] = texts.map(|text| Vec::from_iter(text.split_inclusive('\n')));
+    let open_end = if marks_open_end { "\n\\ No newline at end of file\n" } else { "\n" };
 
-    let printer = Printer { lines: &input.interner, marks_open_end };
-    let hunks = diff.unified_diff(&printer, UnifiedDiffConfig::default(), &input);
-    format!("--- {}\n+++ {}\n{hunks}", names[0], names[1])
+    let mut diff = format!("--- {}\n+++ {}\n", names[0], names[1]);
+    for hunk in group_diff_ops(operations(&old, &new), CONTEXT_LINES) {
+        diff += &format!("{}\n", UnifiedHunkHeader::new(&hunk));
+        for change in hunk.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
+            let line: &str = change.value();
+            let end = if line.ends_with('\n') { "" } else { open_end };
+            diff += &format!("{}{line}{end}", change.tag());
+        }
+    }
+    diff
 }
 
-/// The library's own printer has no note for an open end, and numbers an empty range wrongly.
-struct Printer<'a> {
-    lines: &'a Interner<&'a str>,
-    marks_open_end: bool,
-}
-
-impl Printer<'_> {
-    fn line(&self, out: &mut dyn Write, sign: char, token: Token) -> fmt::Result {
-        let line = self.lines[token];
-        let end = match (line.ends_with('\n'), self.marks_open_end) {
-            (true, _) => "",
-            (false, true) => "\n\\ No newline at end of file\n",
-            (false, false) => "\n",
-        };
-        write!(out, "{sign}{line}{end}")
-    }
-}
-
-impl UnifiedDiffPrinter for Printer<'_> {
-    fn display_header(
-        &self,
-        mut out: impl Write,
-        old_start: u32,
-        new_start: u32,
-        old_lines: u32,
-        new_lines: u32,
-    ) -> fmt::Result {
-        writeln!(out, "@@ -{} +{} @@", range(old_start, old_lines), range(new_start, new_lines))
-    }
-
-    fn display_context_token(&self, mut out: impl Write, token: Token) -> fmt::Result {
-        self.line(&mut out, ' ', token)
-    }
-
-    fn display_hunk(&self, mut out: impl Write, old: &[Token], new: &[Token]) -> fmt::Result {
-        old.iter().try_for_each(|token| self.line(&mut out, '-', *token))?;
-        new.iter().try_for_each(|token| self.line(&mut out, '+', *token))
-    }
-}
-
-/// Lines count from 1, and an empty range has the number of the line before it.
-fn range(start: u32, lines: u32) -> String {
-    match lines {
-        0 => format!("{start},0"),
-        1 => format!("{}", start + 1),
-        _ => format!("{},{lines}", start + 1),
-    }
+/// `TextDiff` chooses its algorithm at run time, and so would compile all of them: a megabyte of code.
+fn operations(old: &[&str], new: &[&str]) -> Vec<DiffOp> {
+    let mut found = Replace::new(Capture::new());
+    let deadline = Instant::now() + TIME_MAX;
+    let Ok(()) = myers::diff_deadline(&mut found, old, 0..old.len(), new, 0..new.len(), Some(deadline));
+    found.into_inner().into_ops()
 }
 
 #[cfg(test)]
