@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use similar::algorithms::{Capture, Replace, myers};
+use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::udiff::UnifiedHunkHeader;
 use similar::{DiffOp, group_diff_ops};
 
@@ -33,10 +33,10 @@ pub(super) fn unified(texts: [&str; 2], names: [&str; 2], marks_open_end: bool) 
 
 /// `TextDiff` chooses its algorithm at run time, and so would compile all of them: a megabyte of code.
 fn operations(old: &[&str], new: &[&str]) -> Vec<DiffOp> {
-    let mut found = Replace::new(Capture::new());
+    let mut found = Compact::new(Replace::new(Capture::new()), old, new);
     let deadline = Instant::now() + TIME_MAX;
     let Ok(()) = myers::diff_deadline(&mut found, old, 0..old.len(), new, 0..new.len(), Some(deadline));
-    found.into_inner().into_ops()
+    found.into_inner().into_inner().into_ops()
 }
 
 #[cfg(test)]
